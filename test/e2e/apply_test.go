@@ -192,6 +192,8 @@ func TestApplyFailsWhileADeletedEntryHasAccess(t *testing.T) {
 		}
 	}
 	applyText(t, h, "{}", 0, "--name", "other")
+	applyText(t, h, applyFile, 0, "--name", "outdated")
+	applyText(t, h, truncated, 3)
 	testkit.Until(t, "status reports a grant, although another file has succeeded", func() bool {
 		return statusNames("grants.shop") || statusNames("grants.pods")
 	})

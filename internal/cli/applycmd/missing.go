@@ -60,6 +60,11 @@ func (from source) is(f admintypes.DeclaringFile) bool {
 	return f.Name == from.name || f.Name == from.path
 }
 
+// lacks reports whether f records that the entry is missing from this file.
+func (from source) lacks(f admintypes.DeclaringFile) bool {
+	return from.is(f) && isMissing(f)
+}
+
 // declaredEntries returns the subjects and grants of f under the names of their records. The value
 // is false for an entry that is marked as absent.
 func (f *file) declaredEntries() map[string]bool {
@@ -127,20 +132,21 @@ func (s *state) compareDeclarations(f *file, from source) (missing []item, chang
 		return slices.ContainsFunc(files, func(f admintypes.DeclaringFile) bool { return earlier[f.Name] })
 	}
 	update := func(entry string, files []admintypes.DeclaringFile) {
-		files = files[max(0, len(files)-maxFiles):]
+		files = trimFiles(files)
 		if !slices.Equal(files, s.declarations[entry]) {
 			change.Entries = append(change.Entries, admintypes.Declaration{Entry: entry, Files: files})
 		}
 	}
 
-	// An entry that this file declares is no longer missing from any file: it has returned or moved.
+	// An entry that has returned to this file is still missing from the others. This file may be an
+	// outdated copy of them, so only --forget says that the entry has moved.
 	declaresAny := false
 	for entry, present := range sorted(declared) {
 		if !present {
 			continue
 		}
 		declaresAny = true
-		files := slices.DeleteFunc(slices.Clone(s.declarations[entry]), isMissing)
+		files := slices.DeleteFunc(slices.Clone(s.declarations[entry]), from.lacks)
 		if !slices.ContainsFunc(files, from.is) {
 			files = append(files, admintypes.DeclaringFile{Name: from.name})
 		}
@@ -159,7 +165,7 @@ func (s *state) compareDeclarations(f *file, from source) (missing []item, chang
 		}
 
 		missing = append(missing, missingItem(name))
-		if !slices.ContainsFunc(files, func(f admintypes.DeclaringFile) bool { return from.is(f) && isMissing(f) }) {
+		if !slices.ContainsFunc(files, from.lacks) {
 			files = slices.DeleteFunc(slices.Clone(files), from.is)
 			update(entry, append(files, admintypes.DeclaringFile{Name: from.name, Missing: s.now.UTC()}))
 		}
@@ -178,11 +184,23 @@ func (s *state) compareDeclarations(f *file, from source) (missing []item, chang
 
 func isMissing(f admintypes.DeclaringFile) bool { return !f.Missing.IsZero() }
 
+// trimFiles drops the oldest files beyond maxFiles, but keeps the newest file and prefers to keep
+// the files that lack the entry, because they make the status fail.
+func trimFiles(files []admintypes.DeclaringFile) []admintypes.DeclaringFile {
+	for len(files) > maxFiles {
+		older := files[:len(files)-1]
+		i := slices.IndexFunc(older, func(f admintypes.DeclaringFile) bool { return !isMissing(f) })
+		i = max(i, 0)
+		files = slices.Delete(files, i, i+1)
+	}
+	return files
+}
+
 func missingItem(entry string) item {
 	return item{Entry: entry, Details: []string{
 		"it was declared earlier, and still has access",
 		"to remove it, declare it with `absent: true`",
-		"to keep it, apply a file that declares it, or run `holdfast apply --forget " + shell.Quote(entry) + "`",
+		"to keep it, declare it in this file again, or run `holdfast apply --forget " + shell.Quote(entry) + "`",
 	}}
 }
 

@@ -63,8 +63,11 @@ func TestDeletedEntryIsMissing(t *testing.T) {
 		"piped":                      {{stdin, "a", ""}, {one, "a, b", ""}, {stdin, "a", "b"}},
 		"copied":                     {{one, "a, b", ""}, {two, "a, b", ""}, {one, "a", "b"}},
 		"two files":                  {{one, "a, b", ""}, {two, "c", ""}, {one, "a", "b"}, {two, "c", ""}, {one, "a", "b"}},
-		"moved":                      {{one, "a, b", ""}, {two, "c", ""}, {one, "a", "b"}, {two, "b, c", ""}, {one, "a", ""}},
-		"split":                      {{one, "a, b", ""}, {two, "b", "a"}, {one, "a", "b"}, {two, "b", ""}, {one, "a", ""}},
+		"declared by another file":   {{one, "a, b", ""}, {two, "c", ""}, {one, "a", "b"}, {two, "b, c", ""}, {one, "a", "b"}},
+		"outdated export":            {{one, "a, b", ""}, {one, "a", "b"}, {two, "a, b", ""}, {one, "a", "b"}},
+		"outdated piped export":      {{one, "a, b", ""}, {one, "a", "b"}, {stdin, "a, b", ""}, {one, "a", "b"}},
+		"outdated checkout":          {{one, "a, b", ""}, {one, "a", "b"}, {options{file: "/old/one.yaml"}, "a, b", ""}, {one, "a", "b"}},
+		"outdated previous name":     {{one, "a, b", ""}, {two, "a", "b"}, {one, "a, b", ""}, {two, "a", "b"}},
 		"only a removal":             {{one, "a, b", ""}, {stdin, "b: {absent: true}", ""}},
 		"explicit names":             {{stdin, "a, b", ""}, {options{file: "-", name: "x"}, "b, c", ""}, {options{file: "-", name: "x"}, "b", "c"}},
 		"the chart's file":           {{one, "a", ""}, {chart, "", ""}, {chart, "b", ""}, {one, "a", ""}, {options{file: chart.file}, "a", "b"}},
@@ -101,6 +104,39 @@ func TestRecordsStaySmallIfEveryRunHasANewName(t *testing.T) {
 	}
 	if n := len(s.declarations["subjects.b"]); n > maxFiles {
 		t.Errorf("the record has %d files", n)
+	}
+}
+
+func TestManyOtherFilesDoNotDisplaceAMissingEntry(t *testing.T) {
+	t.Parallel()
+	s, o := recordingState(), options{file: "f.yaml"}
+	missingAfter(t, s, o, "subjects: {a, b}")
+	missingAfter(t, s, o, "subjects: {a}")
+
+	for i := range 3 * maxFiles {
+		missingAfter(t, s, options{file: fmt.Sprint("export", i)}, "subjects: {b}")
+	}
+
+	if got := missingAfter(t, s, o, "subjects: {a}"); got != "b" {
+		t.Errorf("%q is missing, want b", got)
+	}
+}
+
+func TestForgottenEntryCanMove(t *testing.T) {
+	t.Parallel()
+	s, one, two := recordingState(), options{file: "one.yaml"}, options{file: "two.yaml"}
+	missingAfter(t, s, one, "subjects: {a, b}")
+	missingAfter(t, s, two, "subjects: {c}")
+	missingAfter(t, s, one, "subjects: {a}")
+
+	s.declarations["subjects.b"] = nil // as --forget records it
+	missingAfter(t, s, two, "subjects: {b, c}")
+
+	if got := missingAfter(t, s, one, "subjects: {a}"); got != "" {
+		t.Errorf("%q is missing from the first file, want nothing", got)
+	}
+	if got := missingAfter(t, s, two, "subjects: {c}"); got != "b" {
+		t.Errorf("%q is missing from the second file, want b", got)
 	}
 }
 

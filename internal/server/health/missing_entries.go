@@ -24,5 +24,5 @@ func (m *Monitor) checkMissingEntries(ctx context.Context, a *assessment) {
 		what += fmt.Sprintf(" (and %d more)", more)
 	}
 	a.Report(problem.ApplyFailed, what, "to remove it, declare it with `absent: true`, and apply the file\n"+
-		"to keep it without a file, run `holdfast apply --forget "+shell.Quote(first.Entry)+"`")
+		"to keep it in another file or in none, run `holdfast apply --forget "+shell.Quote(first.Entry)+"`")
 }
