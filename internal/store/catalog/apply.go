@@ -19,7 +19,7 @@ type Batch struct {
 	// Guard, if not nil, must allow every key of a session that the batch ends through the
 	// session's node or its serfHealth check. Any other check ends its sessions regardless: their
 	// creators have chosen it as their failure detector, and a lock must not keep a check healthy.
-	// Such a batch also cannot assign serfHealth to a service.
+	// Such a batch also cannot create serfHealth, or assign it to a service.
 	Guard KeyGuard
 }
 

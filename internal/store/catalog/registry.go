@@ -364,9 +364,15 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 		return refused("Invalid check status '%s'", c.Status), nil
 	}
 
-	// An agent removes a service under its own identity, which would end the node's sessions too.
-	if a.guard != nil && c.ServiceID != "" && IsSerfHealth(c.ID) {
-		return refused("check %q belongs to its node, so a subject cannot assign it to a service", c.ID), nil
+	if a.guard != nil && IsSerfHealth(c.ID) {
+		// An agent removes a service under its own identity, which would end the node's sessions too.
+		if c.ServiceID != "" {
+			return refused("check %q belongs to its node, so a subject cannot assign it to a service", c.ID), nil
+		}
+		// The leader removes a node that has this check but no agent, together with its sessions.
+		if !ok {
+			return refused("check %q is maintained by the servers, so a subject cannot create it", c.ID), nil
+		}
 	}
 
 	node, exists, err := a.node(c.Node)

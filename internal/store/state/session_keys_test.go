@@ -107,6 +107,25 @@ func TestSubjectCannotAssignSerfHealthToAService(t *testing.T) {
 	}
 }
 
+// The leader would take the node for a dead agent, and remove it with its sessions.
+func TestSubjectCannotGiveSerfHealthToAnExternalNode(t *testing.T) {
+	t.Parallel()
+	for level, wantFailures := range map[uint32]int{SubjectConsulLevel - 1: 0, SubjectConsulLevel: 1} {
+		b, certificate, _ := subjectBench(t, level, tofuRules...)
+		b.discover(certificate, setNode("external", "", "10.0.0.9"))
+		check := setCheck("external", catalog.SerfHealth, "")
+		check.Check.Status = catalog.Passing
+
+		result := b.do(certificate, &ConsulTxn{Ops: []catalog.Op{check}})
+		if result.Err != nil {
+			t.Fatal(result.Err)
+		}
+		if got := result.Value.(*catalog.Outcome).Failures; len(got) != wantFailures {
+			t.Errorf("level %d: failures %+v, want %d", level, got, wantFailures)
+		}
+	}
+}
+
 func TestChosenCheckStillEndsItsSessions(t *testing.T) {
 	t.Parallel()
 	b, certificate, _ := subjectBench(t, SubjectConsulLevel, mayWrite(policy.Service, "db"))
