@@ -155,6 +155,7 @@ type Engine struct {
 	watcher        io.Closer // disk health checker
 	slowOperations atomic.Int64
 	writeStalls    atomic.Int64
+	failedRead     atomic.Pointer[error] // the latest one; see readFailed
 
 	// generation changes whenever an older iterator would miss new data or keep removed files open.
 	generation atomic.Uint64
@@ -214,7 +215,7 @@ func open(o Options, compactions bool) (*Engine, error) {
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
 	held := holdFiles(watched, o.Dir, names)
-	o.FS = &dirSyncFS{&blobFS{&spaceFS{&pacedTables{held, e}, e}, e}, e}
+	o.FS = &dirSyncFS{&blobFS{&spaceFS{&pacedTables{&tableFS{held, e}, e}, e}, e}, e}
 	po := pebbleOptions(e, o)
 	po.DisableAutomaticCompactions, po.DisableTableStats = !compactions, !compactions
 	db, err := pebble.Open(o.Dir, po)
@@ -309,6 +310,7 @@ func listener(e *Engine, jobs *maxprocs.Jobs) *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: e.backgroundError,
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
+			e.readFailed(info.Details)
 			e.report(fmt.Errorf("storage: table %s: %w", info.Path, corruptError(info.Details)))
 		},
 		TableCreated:    func(info pebble.TableCreateInfo) { e.space.created(info.JobID, info.Path) },

@@ -118,8 +118,17 @@ func (it *Iterator) SeekLT(key []byte) bool { return iteratorOf(it).SeekLT(key) 
 func (it *Iterator) Next() bool { return iteratorOf(it).Next() }
 
 // NextPrefix moves to the first key with a greater prefix, regardless of how many keys share the
-// current prefix.
-func (it *Iterator) NextPrefix() bool { return iteratorOf(it).NextPrefix() }
+// current prefix. It also fails if another reader's read fails during the call, because it cannot
+// tell that from a failure that Pebble has hidden; see readFailed.
+func (it *Iterator) NextPrefix() bool {
+	before := it.e.failedRead.Load()
+	ok := iteratorOf(it).NextPrefix()
+	if failure := it.e.failedRead.Load(); ok && failure != before {
+		it.err = *failure
+		return false
+	}
+	return ok
+}
 
 // Valid reports whether the iterator is positioned at a key.
 func (it *Iterator) Valid() bool { return iteratorOf(it).Valid() }
