@@ -2,23 +2,19 @@
 // a response stays in memory until the client has received it. Clients can be slow, so without a
 // limit the pending responses could exhaust the process's memory.
 //
-// The rules, in order of precedence, are:
-//   - A response reserves bytes as it grows, before it allocates the memory. No response waits
-//     while the budget has capacity.
-//   - Reservations are granted in the order in which the responses began. Only a few responses are
-//     built concurrently, and they take priority over responses that have not started, so that they
-//     can finish. If waiting callers give up, responses start in the order of [turns.Order].
-//   - Responses of medium size have a share of their own, so that they do not wait behind large
-//     responses or stalled clients. A client that holds other responses can fill only two thirds of
-//     that share, and such a connection only one third.
-//   - A response that is larger than the whole budget is built alone: the oldest response may
-//     exceed the budget once all finished responses have been read. Peak usage is therefore the
-//     budget plus one response.
-//   - While any response is waiting, each client must read at least Pace bytes of a finished
-//     response, or all that remains, in every PaceWindow. The connection of a slower client is
-//     closed. A client with several responses may read them in any order, unless it reads a whole
-//     budget's worth from the others while one makes no progress. While no response is waiting,
-//     clients may read at any speed.
+// The rules are:
+//   - A response reserves bytes before it allocates the memory. Only a few responses of unknown
+//     size are built concurrently.
+//   - No caller, host or connection can fill the budget, and large responses leave room for smaller
+//     responses. Responses of medium size have a part of their own. See shares.go.
+//   - One response at a time, which does not fit, is kept outside the budget. Peak usage is
+//     therefore the budget plus one response, and a response of any size leaves the budget to others.
+//   - A response that has to wait does not delay responses that fit. Waiting responses start in the
+//     order of [turns.Order]. See queue.go.
+//   - A client whose memory another response needs must read at least Pace bytes, or all that
+//     remains, in every PaceWindow. Otherwise its connection is closed, even if the other response
+//     has stopped waiting. All other clients may read at any speed. See pace.go.
+//   - The responses of a closed connection hold no memory.
 //
 // Budget.mu and regionPool.mu are leaf locks. Neither is held while a connection is closed.
 package budget
@@ -47,9 +43,7 @@ type Options struct {
 	MediumBytes int64 // in addition to Bytes; defaults to none
 	Pace        int64
 	PaceWindow  time.Duration
-	MaxBuilding int                                    // responses built concurrently; defaults to the most concurrent turns
-	Now         func() time.Time                       // defaults to time.Now
-	After       func(d time.Duration) <-chan time.Time // defaults to time.After
+	MaxBuilding int // responses built concurrently; defaults to the most concurrent turns
 }
 
 // Budget is a member's memory budget for large responses. It is safe for concurrent use.
@@ -57,71 +51,54 @@ type Budget struct {
 	o     Options
 	spare regionPool
 
-	mu          sync.Mutex
-	used        int64
-	last        uint64 // sequence number of the latest response
-	mediumUsed  int64
-	held        map[any]int64 // bytes by Answer.owners
-	building    []*Answer
-	unread      map[*Answer]bool
-	waiting     []*waiter // sorted in grant order
-	order       turns.Order
-	begun       uint // responses that have started after a wait
-	lastCheck   time.Time
-	lastGC      time.Time // time of the last forced garbage collection, or when the first waiter arrived
+	mu      sync.Mutex
+	last    uint64 // sequence number of the latest response
+	used    usage
+	held    map[any]usage    // by owner
+	outside *Answer          // the response that is kept outside the budget, or nil
+	growing []*Answer        // the responses that count toward MaxBuilding
+	unread  map[*Answer]bool // the complete responses that hold memory
+
+	// See queue.go.
+	continuing, beginning []*waiter // oldest first
+	order                 turns.Order
+	begun                 [parts]uint // responses that have started after a wait
+	beginnerIsNext        bool        // for the place outside the budget
+
+	// See pace.go.
+	checking  bool              // a call of check is scheduled or running
+	refused   map[any]refusal   // by caller
+	stalled   map[any]time.Time // when each caller stops counting as stalled
+	deprived  map[any]time.Time // the other callers that have lacked memory, and until when that counts
+	collectAt time.Time         // the next forced garbage collection, or zero
+
 	disconnects uint64
 	waited      uint64
 }
 
-// waiter is a response that is waiting for a reservation.
-type waiter struct {
-	*Answer
-	bytes   int64
-	begins  bool // the response has not reserved anything yet
-	granted chan struct{}
-}
-
-// compare orders waiters. Responses that already hold a reservation come first, because an older
-// response that has not started may be waiting for exactly those responses to finish.
-func (w *waiter) compare(x *waiter) int {
-	if w.begins != x.begins {
-		if x.begins {
-			return -1
-		}
-		return 1
-	}
-	return cmp.Compare(w.number, x.number)
-}
-
-// Reader is the connection to the client that receives a response.
+// Reader is the connection to the client that receives a response. If it also has the method
+// Caller() turns.Caller, its responses count toward the share of that caller.
 type Reader interface {
 	Close() error // closes the connection
-	Closed() bool // reports whether either end has closed it
+	Closed() bool // reports whether it can no longer send anything; called with the budget locked
 }
-
-// reading counts the bytes that one client has received across all of its responses.
-type reading struct{ taken int64 }
 
 // Answer is one response's share of the budget. Create it with Begin.
 type Answer struct {
 	b      *Budget
 	number uint64
 	reader Reader // nil if the connection cannot be closed
-	owners []any  // the client and the connection, if they are known
+	owners owners
 
 	// Guarded by b.mu.
-	pieces       map[*Piece]bool // the pieces counted in reserved
-	reserved     int64
-	taken        int64 // bytes that the reader has received
-	all          *reading
-	since        time.Time
-	mark         int64 // value of taken at the start of the window
-	allAt        int64 // value of all.taken at the start of the window
-	sized        bool  // see Sized
-	medium       bool  // the reservation counts toward Budget.mediumUsed
-	complete     bool
-	slow         bool // the client is too slow and is disconnected if it is still slow after a garbage collection
-	disconnected bool // the client was disconnected
+	pieces   map[*Piece]bool // the pieces counted in reserved
+	reserved int64
+	part     part // where reserved is counted
+	sized    bool // see Sized
+	waits    int  // calls of Grow that are waiting
+	taken    int64
+	all      *reading
+	pace     pace
 }
 
 // ForLimit returns the options for a process with the given memory limit, which may be 0.
@@ -132,20 +109,24 @@ func ForLimit(limit int64) Options {
 
 // New returns an empty budget.
 func New(o Options) *Budget {
-	o.Bytes, o.Pace = cmp.Or(o.Bytes, DefaultBytes), cmp.Or(o.Pace, DefaultPace)
-	o.PaceWindow, o.MaxBuilding = cmp.Or(o.PaceWindow, DefaultPaceWindow), cmp.Or(o.MaxBuilding, turns.MostTurns(runtime.GOMAXPROCS(0)))
-	if o.Now == nil {
-		o.Now = time.Now
+	o.Bytes = cmp.Or(o.Bytes, DefaultBytes)
+	o.Pace = cmp.Or(o.Pace, DefaultPace)
+	o.PaceWindow = cmp.Or(o.PaceWindow, DefaultPaceWindow)
+	o.MaxBuilding = cmp.Or(o.MaxBuilding, turns.MostTurns(runtime.GOMAXPROCS(0)))
+
+	return &Budget{
+		o:        o,
+		held:     map[any]usage{},
+		unread:   map[*Answer]bool{},
+		refused:  map[any]refusal{},
+		stalled:  map[any]time.Time{},
+		deprived: map[any]time.Time{},
 	}
-	if o.After == nil {
-		o.After = time.After
-	}
-	return &Budget{o: o, unread: map[*Answer]bool{}, held: map[any]int64{}}
 }
 
 // Stats holds monitoring statistics.
 type Stats struct {
-	Bytes, Used int64
+	Bytes, Used int64 // Used includes the response outside the budget
 	Waiting     int
 	Waited, Cut uint64 // totals since startup
 }
@@ -154,20 +135,35 @@ type Stats struct {
 func (b *Budget) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return Stats{Bytes: b.o.Bytes + b.o.MediumBytes, Used: b.used + b.mediumUsed, Waiting: len(b.waiting), Waited: b.waited, Cut: b.disconnects}
+	return Stats{
+		Bytes:   b.o.Bytes + b.o.MediumBytes,
+		Used:    b.used.total(),
+		Waiting: len(b.continuing) + len(b.beginning),
+		Waited:  b.waited,
+		Cut:     b.disconnects,
+	}
 }
 
 // Begin returns a new Answer with no reservation. The caller must call End, unless it releases
 // everything with Release.
-func (b *Budget) Begin(reader Reader) *Answer {
+func (b *Budget) Begin(reader Reader) *Answer { return b.BeginFor(nil, reader) }
+
+// BeginFor is like Begin for the response to work, which may be nil. Unlike a connection, the work
+// knows the user or the token of its request.
+func (b *Budget) BeginFor(work *turns.Work, reader Reader) *Answer {
+	a := &Answer{b: b, reader: reader, all: new(reading)}
+	if r, ok := reader.(interface{ Caller() turns.Caller }); ok {
+		caller := r.Caller()
+		if work != nil {
+			caller.Client = cmp.Or(work.Caller.Client, caller.Client)
+		}
+		a.owners = ownersOf(caller)
+	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.last++
-	a := &Answer{b: b, number: b.last, reader: reader, all: new(reading)}
-	if r, ok := reader.(interface{ Caller() turns.Caller }); ok {
-		c := r.Caller()
-		a.owners = []any{cmp.Or(c.Client, c.Host), c.Connection}
-	}
+	a.number = b.last
 	return a
 }
 
@@ -186,11 +182,23 @@ func (a *Answer) Reserved() int64 {
 	return a.reserved
 }
 
-// TryGrow reserves bytes if that is possible without waiting.
+// TryGrow reserves bytes if that is possible without waiting. A refusal counts as a need for memory,
+// just as a wait does.
 func (a *Answer) TryGrow(bytes int64) bool {
-	a.b.mu.Lock()
-	defer a.b.mu.Unlock()
-	return a.takeMediumLocked(bytes) || len(a.b.waiting) == 0 && a.b.takeLocked(a, bytes)
+	b := a.b
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	p, ok := a.placeLocked(bytes)
+	if !ok && b.reclaimLocked() {
+		p, ok = a.placeLocked(bytes)
+	}
+	if !ok {
+		b.refuseLocked(a, bytes)
+		return false
+	}
+	a.takeLocked(p, bytes)
+	return true
 }
 
 // Grow reserves bytes, waiting until they are available or ctx is done. If the work of ctx has a turn,
@@ -199,6 +207,7 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	if a.TryGrow(bytes) {
 		return nil
 	}
+
 	work := turns.From(ctx)
 	paused := work.Pause()
 	work.Waiting()
@@ -208,116 +217,17 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	return work.Take(ctx)
 }
 
-func (a *Answer) await(ctx context.Context, bytes int64) error {
+// takeLocked adds bytes to the reservation of a, and counts the whole reservation in p.
+func (a *Answer) takeLocked(p part, bytes int64) {
 	b := a.b
-	w := &waiter{Answer: a, bytes: bytes, granted: make(chan struct{})}
-	b.mu.Lock()
-	if len(b.waiting) == 0 { // clients must keep up the minimum pace from now on
-		now := b.o.Now()
-		b.lastGC = now
-		for x := range b.unread {
-			x.markLocked(now)
-		}
+	if a.reserved == 0 && bytes > 0 && !a.sized {
+		b.growing = append(b.growing, a)
 	}
-	w.begins = !slices.Contains(b.building, a)
-	i, _ := slices.BinarySearchFunc(b.waiting, w, (*waiter).compare)
-	b.waiting = slices.Insert(b.waiting, i, w)
-	b.waited++
-	b.grantLocked()
-	b.mu.Unlock()
-	for since := time.Now(); ; {
-		select {
-		case <-w.granted:
-			if turns.Late(ctx, since) {
-				b.gaveUp()
-			}
-			return nil
-		case <-ctx.Done():
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			if i := slices.Index(b.waiting, w); i >= 0 {
-				b.waiting = slices.Delete(b.waiting, i, i+1)
-				b.order.GaveUp(b.o.Now())
-				b.grantLocked()
-				return ctx.Err()
-			}
-			return nil
-		case <-b.o.After(b.o.PaceWindow / 10):
-			b.enforcePace()
-		}
-	}
-}
+	a.setLocked(p, a.reserved+bytes)
 
-func (b *Budget) gaveUp() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.order.GaveUp(b.o.Now())
-}
-
-// takeLocked reserves bytes for a if the rules allow it now.
-func (b *Budget) takeLocked(a *Answer, bytes int64) bool {
-	begins := !a.complete && !slices.Contains(b.building, a)
-	if begins && !a.sized && b.growingLocked() >= b.o.MaxBuilding {
-		return false
-	}
-	if b.used+bytes > b.o.Bytes {
-		first := len(b.building) == 0 || !begins && b.building[0] == a
-		if !first || b.largeUnreadLocked() {
-			return false
-		}
-	}
-	if begins {
-		b.building = append(b.building, a)
-		slices.SortFunc(b.building, func(x, y *Answer) int { return cmp.Compare(x.number, y.number) })
-		for _, w := range b.waiting { // a response may be waiting in several calls
-			w.begins = w.begins && w.Answer != a
-		}
-		slices.SortStableFunc(b.waiting, (*waiter).compare)
-	}
-	if held := a.reserved; a.medium { // the response has outgrown its share
-		a.addLocked(-held)
-		a.medium, bytes = false, held+bytes
-	}
-	a.addLocked(bytes)
-	return true
-}
-
-// largeUnreadLocked reports whether a finished response holds memory outside the share for medium
-// responses.
-func (b *Budget) largeUnreadLocked() bool {
-	for a := range b.unread {
-		if !a.medium {
-			return true
-		}
-	}
-	return false
-}
-
-// growingLocked returns the number of responses that count toward MaxBuilding.
-func (b *Budget) growingLocked() (n int) {
-	for _, a := range b.building {
-		if !a.sized {
-			n++
-		}
-	}
-	return n
-}
-
-func (b *Budget) grantLocked() {
-	for len(b.waiting) > 0 {
-		w := b.waiting[0]
-		begins := w.begins
-		if begins && b.order.NewestFirst(b.o.Now(), b.begun) {
-			w = b.waiting[len(b.waiting)-1]
-		}
-		if !b.takeLocked(w.Answer, w.bytes) {
-			return
-		}
-		if begins {
-			b.begun++
-		}
-		close(w.granted)
-		b.waiting = slices.DeleteFunc(b.waiting, func(x *waiter) bool { return x == w }) // takeLocked may have changed its position
+	caller := a.owners.caller
+	if r, ok := b.refused[caller]; ok && (r.number == a.number || a.reserved >= r.bytes) {
+		delete(b.refused, caller)
 	}
 }
 
@@ -327,38 +237,28 @@ func (a *Answer) Complete() {
 	b := a.b
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if a.complete {
+	if a.reserved == 0 || b.unread[a] {
 		return
 	}
-	a.complete = true
-	b.stopBuildingLocked(a)
-	if a.reserved > 0 {
-		for x := range b.unread {
-			if a.reader != nil && x.reader == a.reader {
-				a.all = x.all
+
+	if a.reader != nil {
+		for other := range b.unread {
+			if other.reader == a.reader {
+				a.all = other.all
+				break
 			}
 		}
-		b.unread[a] = true
+		b.scheduleCheckLocked()
 	}
-	a.markLocked(b.o.Now())
+	a.pace = pace{}
+	b.unread[a] = true
+	b.stopGrowingLocked(a)
 	b.grantLocked()
 }
 
-// markLocked starts a new PaceWindow.
-func (a *Answer) markLocked(now time.Time) {
-	a.since, a.mark, a.allAt, a.slow = now, a.taken, a.all.taken, false
-}
-
-// behindLocked reports whether the response is stalled only because its client is reading other
-// responses at a sufficient pace.
-func (a *Answer) behindLocked(now time.Time) bool {
-	taken := a.all.taken - a.allAt
-	return taken/a.b.o.Pace >= int64(now.Sub(a.since)/a.b.o.PaceWindow) && taken < a.b.o.Bytes
-}
-
-func (b *Budget) stopBuildingLocked(a *Answer) {
-	if i := slices.Index(b.building, a); i >= 0 {
-		b.building = slices.Delete(b.building, i, i+1)
+func (b *Budget) stopGrowingLocked(a *Answer) {
+	if i := slices.Index(b.growing, a); i >= 0 {
+		b.growing = slices.Delete(b.growing, i, i+1)
 	}
 }
 
@@ -381,66 +281,23 @@ func (a *Answer) Release(bytes int64) {
 	bytes = min(bytes, a.reserved)
 	a.takenLocked(bytes)
 	a.releaseLocked(bytes)
-}
-
-func (a *Answer) releaseLocked(bytes int64) {
-	b := a.b
-	a.addLocked(-bytes)
-	if a.reserved == 0 {
-		delete(b.unread, a)
-		b.stopBuildingLocked(a)
-	}
-	b.grantLocked()
+	a.b.grantLocked()
 }
 
 // End releases the entire reservation. It may be called more than once.
 func (a *Answer) End() {
-	b := a.b
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.stopBuildingLocked(a)
-	delete(b.unread, a)
-	a.releaseLocked(a.reserved)
+	a.b.mu.Lock()
+	defer a.b.mu.Unlock()
+	if a.reserved > 0 {
+		a.releaseLocked(a.reserved)
+		a.b.grantLocked()
+	}
 }
 
-// enforcePace is called periodically by waiting responses. It disconnects clients that are too
-// slow. It also runs the garbage collector to reclaim the memory of leaked responses, which result
-// from a closed connection, a call canceled during sending, or a panic.
-func (b *Budget) enforcePace() {
-	var slow []*Answer
-	b.mu.Lock()
-	now := b.o.Now()
-	if now.Sub(b.lastCheck) < b.o.PaceWindow/20 { // another waiter has just checked
-		b.mu.Unlock()
-		return
-	}
-	b.lastCheck = now
-	collect := now.Sub(b.lastGC) >= b.o.PaceWindow
-	for a := range b.unread {
-		switch {
-		case a.reader == nil:
-		case a.reader.Closed():
-			a.abandonLocked()
-			collect = true
-		case a.disconnected, now.Sub(a.since) < b.o.PaceWindow:
-		case a.taken-a.mark >= b.o.Pace:
-			a.markLocked(now)
-		case !a.slow:
-			a.slow, collect = true, true // gRPC may have dropped the response, in which case the client is not at fault
-		case !a.behindLocked(now):
-			a.disconnected = true
-			b.disconnects++
-			slow = append(slow, a)
-		}
-	}
-	if collect {
-		b.lastGC = now
-	}
-	b.mu.Unlock()
-	for _, a := range slow {
-		_ = a.reader.Close() // the connection is closed even if this returns an error
-	}
-	if collect {
-		runtime.GC()
+func (a *Answer) releaseLocked(bytes int64) {
+	a.setLocked(a.part, a.reserved-bytes)
+	if a.reserved == 0 {
+		delete(a.b.unread, a)
+		a.b.stopGrowingLocked(a)
 	}
 }

@@ -46,72 +46,83 @@ func granted(r *atomic.Value) bool {
 	return ok && *err == nil
 }
 
-func TestRoomIsSharedInOrder(t *testing.T) {
+// hold returns a complete response of the given size, which must get its memory at once.
+func hold(t *testing.T, b *Budget, reader Reader, bytes int64) *Answer {
+	t.Helper()
+	a := b.Begin(reader)
+	if !a.TryGrow(bytes) {
+		t.Fatalf("a response of %d MiB was refused at %+v, want it to get memory", bytes/mb, b.Stats())
+	}
+	a.Complete()
+	return a
+}
+
+// fits reports whether a response of the given size gets its memory at once, and releases it again.
+func fits(b *Budget, reader Reader, bytes int64) bool {
+	a := b.Begin(reader)
+	defer a.End()
+	return a.TryGrow(bytes)
+}
+
+// pass lets time pass in a bubble.
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+func TestResponseThatFitsPassesWaiters(t *testing.T) {
 	run(t, func(t *testing.T, b *Budget) {
-		first, second, third := b.Begin(nil), b.Begin(nil), b.Begin(nil)
-		if !first.TryGrow(60*mb) || second.TryGrow(60*mb) || !second.TryGrow(30*mb) {
-			t.Fatal("there is room for 60 and 30 of 100 MB")
+		first, huge := hold(t, b, nil, 60*mb), hold(t, b, nil, 500*mb)
+		older, newer := b.Begin(nil), b.Begin(nil)
+		olderWaits, newerWaits := grow(t.Context(), older, 70*mb), grow(t.Context(), newer, 70*mb)
+		if granted(olderWaits) || granted(newerWaits) {
+			t.Fatal("got more memory than the budget and one response")
 		}
-		if third.TryGrow(1) {
-			t.Fatal("a third answer is made beside two")
+		if !fits(b, nil, 40*mb) {
+			t.Error("a response that fits has to wait, want it to pass")
 		}
-		newest := grow(t.Context(), third, mb)
-		later := grow(t.Context(), second, 20*mb)
-		if granted(newest) || granted(later) {
-			t.Fatal("more was given than there is")
-		}
-		first.Complete()
+
+		first.Release(31 * mb)
 		synctest.Wait()
-		if granted(newest) || granted(later) {
-			t.Fatal("who began later was given what the older one waits for")
+		if !granted(olderWaits) || granted(newerWaits) {
+			t.Fatal("want the older response to be served first")
 		}
-		first.Release(10 * mb)
+
+		huge.End()
 		synctest.Wait()
-		if !granted(later) || granted(newest) {
-			t.Fatal("the older one comes first")
+		if !granted(newerWaits) {
+			t.Fatal("the place outside the budget is free, want the newer response to take it")
 		}
-		second.End()
-		synctest.Wait()
-		if !granted(newest) {
-			t.Fatal("there is room")
+
+		for _, a := range []*Answer{first, first, older, newer} {
+			a.End()
 		}
-		first.End()
-		first.End()
-		third.End()
 		if s := b.Stats(); s.Used != 0 || s.Waiting != 0 || s.Waited != 2 || s.Cut != 0 {
-			t.Fatalf("%+v", s)
+			t.Fatalf("got %+v, want two waits and nothing else", s)
 		}
 	})
 }
 
-func TestAnswerLargerThanTheBudgetIsMadeAlone(t *testing.T) {
+func TestOnlyOneResponseIsOutsideTheBudget(t *testing.T) {
 	run(t, func(t *testing.T, b *Budget) {
-		small, huge, other := b.Begin(nil), b.Begin(nil), b.Begin(nil)
-		if !small.TryGrow(mb) {
-			t.Fatal("the first one waits")
+		huge, next := b.Begin(nil), b.Begin(nil)
+		if !huge.TryGrow(500*mb) || !huge.TryGrow(100*mb) {
+			t.Fatal("a response that is larger than the budget was refused")
 		}
-		small.Complete()
-		waits := grow(t.Context(), huge, 500*mb)
-		if granted(waits) {
-			t.Fatal("it is not alone")
-		}
-		small.Release(mb)
-		synctest.Wait()
-		if !granted(waits) || !huge.TryGrow(100*mb) {
-			t.Fatal("it is alone, and waits")
-		}
-		behind := grow(t.Context(), other, mb)
 		huge.Complete()
+
+		waits := grow(t.Context(), next, 200*mb)
+		huge.Release(490 * mb)
 		synctest.Wait()
-		if granted(behind) {
-			t.Fatal("others have to wait until it is read")
+		if granted(waits) {
+			t.Fatal("two responses are outside the budget")
 		}
-		huge.End()
+
+		huge.Release(20 * mb)
 		synctest.Wait()
-		if !granted(behind) {
-			t.Fatal("it was read")
+		if !granted(waits) {
+			t.Fatal("the rest of the first response fits, want the second to begin")
 		}
-		other.End()
 	})
 }
 
@@ -122,10 +133,10 @@ func TestMakersNeverWaitForEachOther(t *testing.T) {
 		if !two.TryGrow(50*mb) || !one.TryGrow(50*mb) {
 			t.Fatal("there is room for both")
 		}
-		second := grow(t.Context(), two, mb)
 		first := grow(t.Context(), one, mb)
+		second := grow(t.Context(), two, 51*mb)
 		if !granted(first) || granted(second) {
-			t.Fatal("the older one may go on, and only it")
+			t.Fatal("want exactly one response to continue outside the budget")
 		}
 		one.Complete()
 		one.End()
@@ -164,39 +175,11 @@ func TestWhoHasYetToBeginStopsNobody(t *testing.T) {
 	})
 }
 
-func TestWhoDoesNotReadIsCutWhileOthersWait(t *testing.T) {
-	run(t, func(t *testing.T, b *Budget) {
-		still, steady := &connection{}, &connection{}
-		a, s := b.Begin(still), b.Begin(steady)
-		if !a.TryGrow(50*mb) || !s.TryGrow(50*mb) {
-			t.Fatal("no room")
-		}
-		a.Complete()
-		s.Complete()
-		<-time.After(time.Hour) // nobody waits
-		if still.Closed() {
-			t.Fatal("cut although nobody waited")
-		}
-		waits := grow(t.Context(), b.Begin(nil), 60*mb)
-		for range 25 { // a second each; four megabytes in ten are enough
-			s.Release(mb / 2)
-			<-time.After(time.Second)
-		}
-		if !still.Closed() || steady.Closed() {
-			t.Fatalf("cut: %v, %v", still.Closed(), steady.Closed())
-		}
-		a.End() // what the collector does
-		synctest.Wait()
-		if !granted(waits) || b.Stats().Cut != 1 {
-			t.Fatalf("%+v", b.Stats())
-		}
-	})
-}
-
 // TestReaderOfManyAnswers: a connection that reads fast enough is not cut because it takes a little of each of its answers.
 func TestReaderOfManyAnswers(t *testing.T) {
 	run(t, func(t *testing.T, b *Budget) {
 		steady := &connection{}
+		hold(t, b, nil, 500*mb)
 		var answers []*Answer
 		for range 20 {
 			a := b.Begin(steady)
@@ -226,6 +209,7 @@ func TestAnswerThatStandsStill(t *testing.T) {
 			t.Fatal("no room")
 		}
 		still.Complete()
+		hold(t, b, nil, 500*mb)
 		var others []*Answer
 		more := func() {
 			others = append(others, b.Begin(picky))
@@ -340,6 +324,7 @@ func TestWaitForMemoryHoldsNoTurnAndFavorsNewCallersUnderOverload(t *testing.T) 
 	for giveUp, want := range map[bool]string{false: "0123", true: "3210"} {
 		synctest.Test(t, func(t *testing.T) {
 			b, q, order := New(Options{Bytes: mb}), turns.NewQueue(1, nil), ""
+			hold(t, b, nil, 2*mb) // takes the place outside the budget
 			first := b.Begin(nil)
 			first.TryGrow(mb)
 			first.Complete()
@@ -381,10 +366,12 @@ func TestBudgetIsAQuarterOfASmallMemoryLimit(t *testing.T) {
 // namedConnection is a connection of a known client.
 type namedConnection struct {
 	connection
-	client string
+	client, host string
 }
 
-func (c *namedConnection) Caller() turns.Caller { return turns.Caller{Client: c.client, Connection: c} }
+func (c *namedConnection) Caller() turns.Caller {
+	return turns.Caller{Client: c.client, Host: c.host, Connection: c}
+}
 
 func TestMediumResponsesPassStalledClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -398,6 +385,7 @@ func TestMediumResponsesPassStalledClients(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+		filler := hold(t, b, nil, 24*mb)
 		for i, c := range []struct {
 			from *namedConnection
 			want bool
@@ -413,6 +401,7 @@ func TestMediumResponsesPassStalledClients(t *testing.T) {
 			a.Complete()
 			all = append(all, a)
 		}
+		filler.End()
 		all[0].End()
 		if synctest.Wait(); all[1].Reserved() == 0 {
 			t.Error("a large response waits for medium responses, want it to start")
@@ -420,7 +409,7 @@ func TestMediumResponsesPassStalledClients(t *testing.T) {
 		for _, a := range all {
 			a.End()
 		}
-		if len(b.held) != 0 || b.used != 0 || b.mediumUsed != 0 {
+		if len(b.held) != 0 || b.used != (usage{}) {
 			t.Errorf("%+v and %d owners remain, want none", b.Stats(), len(b.held))
 		}
 	})

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/http"
 	"sync"
+
+	"holdfast.dev/holdfast/internal/base/turns"
 )
 
 // httpChunk is the size of each write of an HTTP response. The data counts as received when the
@@ -60,7 +62,7 @@ func OfRequest(ctx context.Context) *Answer {
 		if q.read != nil {
 			reader = q.read(q.ctx)
 		}
-		q.share = q.b.Begin(reader)
+		q.share = q.b.BeginFor(turns.From(ctx), reader)
 	}
 	return q.share
 }
@@ -77,6 +79,12 @@ func (q *request) Write(b []byte) (n int, err error) {
 		m, err = q.ResponseWriter.Write(b[:min(len(b), httpChunk)])
 		share.Taken(int64(m))
 		n, b = n+m, b[m:]
+	}
+
+	if err != nil {
+		q.b.mu.Lock()
+		defer q.b.mu.Unlock()
+		share.noteLeftLocked()
 	}
 	return n, err
 }

@@ -18,8 +18,9 @@ func unmap(region []byte) {
 	}
 }
 
-// discard returns the pages of region to the operating system but leaves the region mapped. It
-// reports whether it succeeded.
-func discard(region []byte) bool {
-	return region != nil && syscall.Madvise(region, syscall.MADV_DONTNEED) == nil
+// discard returns the pages of region to the operating system but leaves the region mapped.
+func discard(region []byte) {
+	if region != nil {
+		_ = syscall.Madvise(region, syscall.MADV_DONTNEED) // fails for locked pages, which unmap frees later
+	}
 }

@@ -6,4 +6,4 @@ func mapped(int) []byte { return nil }
 
 func unmap([]byte) {}
 
-func discard([]byte) bool { return false }
+func discard([]byte) {}

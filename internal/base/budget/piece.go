@@ -81,16 +81,15 @@ func (p *Piece) release() {
 	}
 }
 
-// abandonLocked frees the memory of a response whose connection is closed. The garbage collector
+// discardPiecesLocked frees the memory of a response whose connection is closed. The garbage collector
 // may not reclaim it until the call's deadline, because a stopped gRPC timer can keep the
-// connection's buffers reachable. The buffers therefore stay mapped and read as zeros.
-func (a *Answer) abandonLocked() {
+// connection's buffers reachable. The buffers therefore stay mapped and read as zeros. Pieces on the
+// heap are left to the garbage collector.
+func (a *Answer) discardPiecesLocked() {
 	for p := range a.pieces {
-		if discard(p.region) {
-			delete(a.pieces, p)
-			a.releaseLocked(min(p.bytes, a.reserved))
-		}
+		discard(p.region)
 	}
+	a.pieces = nil
 }
 
 // regionPool caches freed regions for a short time, because getting new memory from the operating

@@ -17,8 +17,9 @@ import (
 type conn struct {
 	net.Conn
 	registry *Registry
-	closed   atomic.Bool
-	onClose  func() // if not nil, called once on Close
+	closed   atomic.Bool // Close has begun
+	shut     atomic.Bool // the socket is closed
+	onClose  func()      // if not nil, called once on Close
 
 	host      string         // see addressOf
 	queue     *turns.Queue   // nil if the connection's work never waits
@@ -85,6 +86,7 @@ func (c *conn) Close() error {
 		return nil
 	}
 	err := c.Conn.Close()
+	c.shut.Store(true)
 	c.registry.remove(c)
 	if c.onClose != nil {
 		c.onClose()
@@ -92,8 +94,9 @@ func (c *conn) Close() error {
 	return err
 }
 
-// Closed reports whether the connection has been closed locally.
-func (c *conn) Closed() bool { return c.closed.Load() }
+// Closed reports whether the connection has been closed locally. It is false until the socket is
+// closed, because the memory budget then clears the responses that were being written.
+func (c *conn) Closed() bool { return c.shut.Load() }
 
 // underlying returns the conn beneath a connection that was passed to a server.
 func underlying(c net.Conn) (*conn, bool) {
