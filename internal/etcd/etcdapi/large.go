@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"runtime"
+	"slices"
 
 	"google.golang.org/grpc/mem"
 
 	"holdfast.dev/holdfast/internal/base/budget"
+	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
@@ -38,7 +40,7 @@ func (a *API) newLarge(ctx context.Context) *largeResponse {
 		if a.o.Reader != nil {
 			reader = a.o.Reader(ctx)
 		}
-		share = a.o.Budget.Begin(reader)
+		share = a.o.Budget.BeginFor(turns.From(ctx), reader)
 	}
 	l := &largeResponse{ctx: ctx, share: share}
 	l.cleanup = runtime.AddCleanup(l, (*budget.Answer).End, share)
@@ -51,8 +53,61 @@ func (l *largeResponse) expect(bytes int64) int64 {
 	l.share.Sized()
 	l.first = budget.PieceSize(int(min(bytes, largeBytes)))
 	l.credit = 2*bytes + int64(l.first)
+	if l.forGateway() {
+		l.credit = l.piecesFor(bytes) + jsonFactor*bytes // the data is garbage before the JSON is built
+	}
 	return l.credit
 }
+
+// expectRange is like expect for a range that is encoded piece by piece, and begins with page. It
+// estimates the size. A response that reserved only its first piece could run out of memory halfway,
+// and would then wait while it holds memory that smaller responses could use.
+func (l *largeResponse) expectRange(page mvcc.Page, limit int64) int64 {
+	bytes := encodedSize(page.KVs)
+	l.first = budget.PieceSize(int(bytes))
+
+	keys := page.Count
+	if limit > 0 {
+		keys = min(keys, limit)
+	}
+	if rest := keys - int64(len(page.KVs)); page.More && rest > 0 {
+		// Every budget treats all larger responses alike, so a wrong estimate need not grow further.
+		bytes = min(bytes+rest*typicalSize(page.KVs), budget.DefaultBytes)
+	}
+
+	l.credit = l.piecesFor(bytes)
+	if l.forGateway() {
+		l.credit += jsonFactor * bytes
+	}
+	return l.credit
+}
+
+// typicalSize returns the median encoded size of a sample of kvs, or 0. Unlike the mean, the median
+// ignores a few large values among many small values.
+func typicalSize(kvs []mvcc.KV) int64 {
+	const samples = 16
+	if len(kvs) == 0 {
+		return 0
+	}
+
+	var sizes []int
+	for i := 0; i < len(kvs); i += len(kvs)/samples + 1 {
+		sizes = append(sizes, sizeMessage(sizeKV(&kvs[i])))
+	}
+	slices.Sort(sizes)
+	return int64(sizes[(len(sizes)-1)/2])
+}
+
+// piecesFor returns the memory of the pieces for an encoding of the given size.
+func (l *largeResponse) piecesFor(bytes int64) int64 {
+	if bytes <= int64(l.first) {
+		return int64(l.first)
+	}
+	return bytes + int64(l.first)
+}
+
+// forGateway reports whether the reservation belongs to a request of the gateway, which releases it.
+func (l *largeResponse) forGateway() bool { return budget.OfRequest(l.ctx) == l.share }
 
 // ensureCapacity returns a buffer with capacity for n more bytes.
 func (l *largeResponse) ensureCapacity(n int) (*[]byte, error) {
@@ -114,13 +169,16 @@ func (l *largeResponse) forJSON() ([]byte, error) {
 	defer func() {
 		l.pieces.Free()
 		l.pieces = nil
-		if budget.OfRequest(l.ctx) != l.share { // the gateway does not own this reservation, so release it here
+		if !l.forGateway() {
 			l.share.End()
 		}
 	}()
-	l.share.Release(l.credit)
+
+	missing := jsonFactor*int64(l.size) - l.credit
 	l.credit = 0
-	if err := l.share.Grow(l.ctx, jsonFactor*int64(l.size)); err != nil {
+	if missing <= 0 {
+		l.share.Release(-missing)
+	} else if err := l.share.Grow(l.ctx, missing); err != nil {
 		return nil, err
 	}
 	return l.appendWire(make([]byte, 0, l.size)), nil

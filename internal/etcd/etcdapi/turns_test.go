@@ -209,15 +209,17 @@ func TestStalledStreamsHoldNoTurnAndShareTheBudget(t *testing.T) {
 			for range clients {
 				must(t, open(t.Context(), conn))
 			}
+			// One response, of less than limit, is outside the budget.
 			testkit.Eventually(t, "a full budget", func() error {
-				if s, q := answers.Stats(), caller.Queue.Stats(); s.Waiting == 0 || s.Used > s.Bytes || q.Running+q.Waiting > 0 {
+				if s, q := answers.Stats(), caller.Queue.Stats(); s.Waiting == 0 || s.Used > s.Bytes+limit || q.Running+q.Waiting > 0 {
 					return fmt.Errorf("got %+v and %+v, want clients that wait for memory without a turn", s, q)
 				}
 				return nil
 			})
 			conn.Close()
 			current.Swap(new(knownConn)).closed.Store(true)
-			// The transport drops the responses of a closed connection, and the next waiter reclaims them.
+			// The transport drops the responses of a closed connection without freeing them.
+			testkit.Until(t, "the closed connection holds no memory", func() bool { return answers.Stats().Used == 0 })
 			resp, err := m.client().Get(short(t), "k", clientv3.WithPrefix())
 			if err != nil || len(resp.Kvs) != 20 {
 				t.Errorf("after the stalled clients have gone: %v, want all keys", err)
