@@ -67,9 +67,9 @@ type Budget struct {
 
 	// See pace.go.
 	checking  bool              // a call of check is scheduled or running
-	refused   map[any]refusal   // by caller
-	stalled   map[any]time.Time // when each caller stops counting as stalled
-	deprived  map[any]time.Time // the other callers that have lacked memory, and until when that counts
+	refused   map[any]refusal   // by owners.source
+	stalled   map[any]time.Time // when each source stops counting as stalled
+	deprived  map[any]time.Time // the other sources that have lacked memory, and until when that counts
 	collectAt time.Time         // the next forced garbage collection, or zero
 
 	disconnects uint64
@@ -225,9 +225,9 @@ func (a *Answer) takeLocked(p part, bytes int64) {
 	}
 	a.setLocked(p, a.reserved+bytes)
 
-	caller := a.owners.caller
-	if r, ok := b.refused[caller]; ok && (r.number == a.number || a.reserved >= r.bytes) {
-		delete(b.refused, caller)
+	source := a.owners.source()
+	if r, ok := b.refused[source]; ok && (r.number == a.number || a.reserved >= r.bytes) {
+		delete(b.refused, source)
 	}
 }
 

@@ -50,7 +50,7 @@ func (b *Budget) grace() time.Duration { return b.o.PaceWindow / 10 }
 
 // refuseLocked records that a has not received bytes.
 func (b *Budget) refuseLocked(a *Answer, bytes int64) {
-	b.refused[a.owners.caller] = refusal{
+	b.refused[a.owners.source()] = refusal{
 		number: a.number,
 		owners: a.owners,
 		sized:  a.sized,
@@ -171,8 +171,8 @@ func (b *Budget) neededLocked(now time.Time) need {
 			needed[exceeded] = true
 		}
 
-		if _, stalled := b.stalled[a.owners.caller]; !stalled {
-			b.deprived[a.owners.caller] = now.Add(b.o.PaceWindow)
+		if _, stalled := b.stalled[a.owners.source()]; !stalled {
+			b.deprived[a.owners.source()] = now.Add(b.o.PaceWindow)
 		}
 	}
 
@@ -252,18 +252,18 @@ func (a *Answer) noteLeftLocked() {
 // noteStallLocked keeps the memory of a stalled response from going straight to the next one.
 func (a *Answer) noteStallLocked(now time.Time) {
 	b := a.b
-	if caller := a.owners.caller; caller != nil {
-		b.stalled[caller] = now.Add(stalledWindows * b.o.PaceWindow)
-		delete(b.deprived, caller)
+	if source := a.owners.source(); source != nil {
+		b.stalled[source] = now.Add(stalledWindows * b.o.PaceWindow)
+		delete(b.deprived, source)
 		b.scheduleCheckLocked()
 	}
 	// The oldest waiters probably belong to the same paused program.
 	b.order.GaveUp(now)
 }
 
-// givesWayLocked reports whether the caller of a has stalled, and other callers have just lacked
+// givesWayLocked reports whether the source of a has stalled, and other sources have just lacked
 // memory. It then leaves them most of the budget, and the place outside it, for their next attempts.
 func (a *Answer) givesWayLocked() bool {
-	_, stalled := a.b.stalled[a.owners.caller]
+	_, stalled := a.b.stalled[a.owners.source()]
 	return stalled && len(a.b.deprived) > 0
 }

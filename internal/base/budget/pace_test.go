@@ -175,6 +175,22 @@ func TestReconnectingReaderDoesNotStarveOthers(t *testing.T) {
 	}
 }
 
+func TestOnlyTheStalledHostOfAFleetGivesWay(t *testing.T) {
+	run(t, func(t *testing.T, b *Budget) {
+		onHost := func(host string) Reader { return &namedConnection{client: "fleet", host: host} }
+		hold(t, b, onHost("paused"), 500*mb)
+		fits(b, from("other"), 500*mb)
+		pass(aboutAWindow)
+
+		if fits(b, onHost("paused"), 500*mb) {
+			t.Error("the stalled host got the memory back, want it to give way")
+		}
+		if !fits(b, onHost("healthy"), 500*mb) {
+			t.Error("a healthy host of the same client was refused")
+		}
+	})
+}
+
 // stallForever asks for a huge response, reads nothing, and reconnects whenever it has lost its connection.
 func stallForever(ctx context.Context, b *Budget, host string, patience time.Duration) {
 	for ctx.Err() == nil {

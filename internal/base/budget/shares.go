@@ -1,6 +1,10 @@
 package budget
 
-import "holdfast.dev/holdfast/internal/base/turns"
+import (
+	"cmp"
+
+	"holdfast.dev/holdfast/internal/base/turns"
+)
 
 // This file decides whether a response gets memory, and where that memory is counted.
 
@@ -40,6 +44,10 @@ func ownersOf(c turns.Caller) owners {
 }
 
 func (o owners) all() [3]any { return [...]any{o.caller, o.host, o.connection} }
+
+// source returns the narrowest owner that stays the same when a program reconnects: the caller on its
+// host. A stall of one host then does not count against the other hosts of a fleet.
+func (o owners) source() any { return cmp.Or(o.host, o.caller) }
 
 // placeLocked returns the part in which a can have bytes more, and whether it may have them now.
 func (a *Answer) placeLocked(bytes int64) (p part, ok bool) {
