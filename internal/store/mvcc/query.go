@@ -94,10 +94,14 @@ func (p *Page) take(q *Query, key []byte, rec *record) {
 	if !rec.live {
 		return
 	}
-	if !q.NoCount {
+	if !q.NoCount && !q.Measure {
 		p.Count = 1
 	}
 	if q.CountOnly || !q.accepts(rec) {
+		return
+	}
+	if q.Measure {
+		p.Size.Add(q.resultBytes(key, rec))
 		return
 	}
 	kv := rec.kv(key)
@@ -124,7 +128,7 @@ func (q *Query) accepts(r *record) bool {
 		(q.MaxCreateRevision == 0 || r.create <= q.MaxCreateRevision)
 }
 
-func (q *Query) returnsValues() bool { return !q.KeysOnly && !q.CountOnly }
+func (q *Query) returnsValues() bool { return !q.KeysOnly && !q.CountOnly && !q.Measure }
 
 // collectsValues reports whether a range query needs the values, to return them or to sort by them.
 func (q *Query) collectsValues() bool { return !q.KeysOnly || q.Target == SortByValue }
@@ -132,6 +136,13 @@ func (q *Query) collectsValues() bool { return !q.KeysOnly || q.Target == SortBy
 func (q *Query) filtered() bool {
 	return q.MinModRevision != 0 || q.MaxModRevision != 0 || q.MinCreateRevision != 0 || q.MaxCreateRevision != 0
 }
+
+// sorts reports whether the order of the results differs from the order of the keys.
+func (q *Query) sorts() bool { return q.Target != SortByKey || q.Order == SortDescend }
+
+// sortsExtraKey reports whether the query has a sort target but no sort order. In that case, as in
+// etcd, the limit applies to the scan in key order, and one key beyond it is included in the sort.
+func (q *Query) sortsExtraKey() bool { return q.sorts() && q.Order == SortNone && !q.filtered() }
 
 // readState executes q against the state of r.
 func (s *Space) readState(r storage.Reader, q Query) (Page, error) {
@@ -216,47 +227,56 @@ func (p *pageReader) read(s *Space, it *storage.Iterator, q *Query, published in
 // collect fills in the page for a range query. It calls count only if it stopped before reading
 // every key.
 func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error {
-	order := q.Order
-	if q.Target != SortByKey && order == SortNone {
-		order = SortAscend
+	if q.Measure {
+		return measure(page, m, q)
 	}
-	// As in etcd, if no sort order is given, the limit applies to the scan in key order even if the
-	// sort target calls for sorting.
-	all := q.filtered() || !(q.Order == SortNone || (q.Target == SortByKey && q.Order == SortAscend))
-	sorts := q.Target != SortByKey || order == SortDescend
-
-	c := collector{q: q, sorts: sorts, compare: comparison(q.Target, order)}
+	c := collector{q: q, compare: comparison(q.Target, q.Order)}
 	if q.Borrow {
 		page.memory = c.reuse()
 		defer c.retain(page.memory)
 	}
+
+	// If the sort decides which versions are returned, only their large values are read, afterward.
+	scansAll := q.sorts() && !q.sortsExtraKey()
+	selects := scansAll && q.Limit > 0
+	valuesLater := selects && q.Target != SortByValue
+
 	seen, walked := int64(0), true
 	for m.next() {
-		if !all && c.full() {
+		seen++
+		if !q.accepts(&m.rec) {
+			continue
+		}
+		if !scansAll && c.full() {
 			walked = false
 			m.scan.stop()
 			break
 		}
-		seen++
-		if q.accepts(&m.rec) {
-			if q.collectsValues() {
-				if err := m.loadValue(); err != nil {
-					return err
-				}
+		if q.collectsValues() && !valuesLater {
+			if err := m.loadValue(); err != nil {
+				return err
 			}
-			c.add(m.key, &m.rec)
-			if all && q.Limit > 0 {
-				c.trim()
-			}
+		}
+		c.add(m.key, &m.rec)
+		if selects {
+			c.trim()
 		}
 	}
 	if err := m.err; err != nil {
 		return err
 	}
+
+	c.applyLimit()
+	if q.collectsValues() && valuesLater {
+		if err := c.loadValues(m.scan); err != nil {
+			return err
+		}
+	}
 	c.finish(page)
-	if !walked && !c.sortsExtraKey() {
+	if !walked && !q.sortsExtraKey() {
 		page.More = true
 	}
+
 	if q.NoCount {
 		return nil
 	}
@@ -272,23 +292,19 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 // collector accumulates the results of a query.
 type collector struct {
 	q         *Query
-	sorts     bool
 	compare   func(a, b *KV) int
 	kvs       []KV
 	bytes     int64
-	filled    int  // the most elements that kvs has had
-	truncated bool // the limit truncated the results
+	trimmedAt int64 // value of bytes at the last trim
+	filled    int   // the most elements that kvs has had
+	truncated bool  // the limit truncated the results
 	arena     arena
 }
-
-// sortsExtraKey reports whether the request has a sort target but no sort order. In that case, as
-// in etcd, one key beyond the limit is included in the sort.
-func (c *collector) sortsExtraKey() bool { return c.sorts && c.q.Order == SortNone && !c.q.filtered() }
 
 // full reports whether a scan in result order can stop, because the limit has been reached and
 // another key follows.
 func (c *collector) full() bool {
-	if c.sortsExtraKey() {
+	if c.q.sortsExtraKey() {
 		return c.q.Limit > 0 && int64(len(c.kvs)) > c.q.Limit
 	}
 	return (c.q.Limit > 0 && int64(len(c.kvs)) >= c.q.Limit) || (c.q.MaxBytes > 0 && c.bytes >= c.q.MaxBytes)
@@ -298,6 +314,7 @@ func (c *collector) full() bool {
 // any limit.
 const maxInitialCapacity = 1024
 
+// add appends a version. Its value stays nil if it has not been read.
 func (c *collector) add(key []byte, rec *record) {
 	if cap(c.kvs) == 0 && c.q.Limit > 0 {
 		c.kvs = make([]KV, 0, min(c.q.Limit, maxInitialCapacity-1)+1)
@@ -305,7 +322,7 @@ func (c *collector) add(key []byte, rec *record) {
 	kv := KV{
 		Key: c.arena.copy(key), CreateRevision: rec.create, ModRevision: rec.mod, Version: rec.version, Lease: rec.lease,
 	}
-	if c.q.collectsValues() {
+	if c.q.collectsValues() && rec.hasValue {
 		kv.Value = c.arena.copy(rec.value)
 	}
 	c.bytes += int64(len(key) + len(kv.Value))
@@ -313,15 +330,24 @@ func (c *collector) add(key []byte, rec *record) {
 	c.filled = max(c.filled, len(c.kvs))
 }
 
+// A sorted query collects twice its limit, and also trimSlack more versions or trimBytes, before it
+// sorts them and drops the excess.
+const (
+	trimSlack = 512
+	trimBytes = 1 << 20
+)
+
 // trim drops versions that can no longer be in the result, so that a small limit over many keys
 // uses little memory.
 func (c *collector) trim() {
-	if (int64(len(c.kvs))-512)/2 < c.q.Limit {
-		return
+	slack := trimSlack
+	if c.bytes-c.trimmedAt >= trimBytes {
+		slack = 0
 	}
-	c.sort()
-	clear(c.kvs[c.q.Limit:])
-	c.kvs, c.truncated = c.kvs[:c.q.Limit], true
+	if int64(len(c.kvs)-slack)/2 >= c.q.Limit {
+		c.applyLimit()
+		c.trimmedAt = c.bytes
+	}
 }
 
 // sort sorts the results. It is stable, so versions with equal sort targets stay in key order.
@@ -329,13 +355,45 @@ func (c *collector) sort() {
 	slices.SortStableFunc(c.kvs, func(a, b KV) int { return c.compare(&a, &b) })
 }
 
-func (c *collector) finish(page *Page) {
-	if c.sorts {
+// applyLimit brings the results into their order, and drops those beyond the limit.
+func (c *collector) applyLimit() {
+	if c.q.sorts() {
 		c.sort()
 	}
 	if c.q.Limit > 0 && int64(len(c.kvs)) > c.q.Limit {
+		clear(c.kvs[c.q.Limit:])
 		c.kvs, c.truncated = c.kvs[:c.q.Limit], true
 	}
+}
+
+// loadValues reads the values that the scan has skipped. It ends the scan.
+func (c *collector) loadValues(scan *scanner) error {
+	it := scan.it
+	it.SetBounds(storage.Span{})
+
+	var rec record
+	for i := range c.kvs {
+		kv := &c.kvs[i]
+		if kv.Value == nil {
+			it.Scratch = appendNewestKey(it.Scratch[:0], scan.id, kv.Key, scan.rev)
+			if err := lookup(it, &rec, it.Scratch, true); err != nil {
+				return err
+			}
+			if !rec.live || rec.mod != kv.ModRevision {
+				return corrupt(tableVersions, "a seek missed a version")
+			}
+			kv.Value = c.arena.copy(rec.value)
+			c.bytes += int64(len(kv.Value))
+		}
+		if err := it.Spend(0, len(kv.Value)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish moves the results to the page.
+func (c *collector) finish(page *Page) {
 	total := int64(0)
 	for i := range c.kvs {
 		if c.q.KeysOnly {

@@ -91,6 +91,11 @@ type Query struct {
 	CountOnly bool
 	NoCount   bool // skip counting and leave Count at 0
 
+	// Measure returns only Page.Size and Page.Revision, and reads no large value. With a limit and a
+	// sort by value, the size is that of the largest versions. MaxBytes has no effect on a sorted query
+	// with a limit. Measure is not part of a log command.
+	Measure bool
+
 	Target SortTarget
 	Order  SortOrder
 
@@ -104,6 +109,7 @@ type Page struct {
 	Count    int64 // keys in the span at the revision, ignoring the limit and filters
 	More     bool  // the limit truncated the result
 	Revision int64 // the space's revision at the time of the read
+	Size     Size  // of the versions that the query would return; set only if Query.Measure was used
 
 	memory *pageMemory // set if Query.Borrow was used
 }
