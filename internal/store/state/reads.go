@@ -31,6 +31,13 @@ func pageBytes(kvs []mvcc.KV) int64 {
 	return sum
 }
 
+// sizeBytes is like pageBytes for a page that was only measured.
+func sizeBytes(s mvcc.Size) int64 { return s.Keys*resultOverhead + s.Bytes }
+
+// levelSortedLimits is the first feature level at which a sorted range with a limit counts only what
+// it can return. At lower levels, all of its span must fit the limit on results.
+const levelSortedLimits uint32 = 13
+
 // readLimits holds MaxTxnRead and MaxEntryRead. Tests set lower values.
 type readLimits struct {
 	txn, entry int64
@@ -68,7 +75,7 @@ func (a *application) checkPath(c *pathCheck, w *mvcc.Writer, t *Txn, path []boo
 		left, full := a.resultBudget()
 		n, written, _ := countResultOps(t, path)
 		c.measure = n > 0 && w.Bytes()+written > left/n
-		c.reads = readBudget{left: left, errExceeded: full}
+		c.reads = readBudget{left: left, errExceeded: full, sortsWholeSpan: a.cluster.level < levelSortedLimits}
 	}
 	f, _, err := c.check(t, path)
 	return f, err
@@ -84,7 +91,7 @@ func (a *application) checkDelete(w *mvcc.Writer, d *Delete) (*fault.Error, erro
 		return nil, nil
 	}
 	r := readBudget{left: left, errExceeded: full}
-	_, f, err := r.page(w, mvcc.Query{Span: d.Span, NoCount: true})
+	_, f, err := r.size(w, mvcc.Query{Span: d.Span})
 	return f, err
 }
 
@@ -194,11 +201,11 @@ func (c *pathCheck) remove(d *Delete) (*fault.Error, error) {
 	if !d.PrevKV {
 		return nil, nil
 	}
-	page, f, err := c.reads.page(c.v, mvcc.Query{Span: d.Span, NoCount: true})
+	bytes, f, err := c.reads.size(c.v, mvcc.Query{Span: d.Span})
 	if f != nil || err != nil {
 		return f, err
 	}
-	return c.reads.take(pageBytes(page.KVs) + c.writtenBytes(d.Span)), nil
+	return c.reads.take(bytes + c.writtenBytes(d.Span)), nil
 }
 
 // find measures the result of a range. Before the first change, find reads and caches the actual
@@ -213,6 +220,19 @@ func (c *pathCheck) find(q *mvcc.Query) (*fault.Error, error) {
 			before.Limit = min(before.Limit, math.MaxInt64-more) + more
 		}
 	}
+
+	// The operation will read the range again, so its values are needed now only to sort by them.
+	if c.changed > 0 && !q.CountOnly && q.Target != mvcc.SortByValue {
+		if f, err := c.reads.checkWholeSpan(c.v, before); f != nil || err != nil {
+			return f, err
+		}
+		bytes, f, err := c.reads.size(c.v, before)
+		if f != nil || err != nil {
+			return f, err
+		}
+		return c.reads.take(bytes + c.writtenBytes(q.Span)), nil
+	}
+
 	page, f, err := c.reads.page(c.v, before)
 	if f != nil || err != nil {
 		return f, err
@@ -240,6 +260,8 @@ type readBudget struct {
 	left        int64
 	errExceeded *fault.Error // returned if the budget is exceeded
 	pages       map[*mvcc.Query]*mvcc.Page
+
+	sortsWholeSpan bool // see levelSortedLimits
 }
 
 func (r *readBudget) take(n int64) *fault.Error {
@@ -257,17 +279,56 @@ func (r *readBudget) keep(q *mvcc.Query, page *mvcc.Page) {
 	r.pages[q] = page
 }
 
-// page returns the result of q, or a fault if the result exceeds the budget. Memory use never
-// exceeds the budget. Because sorting loads the whole span, the span is measured before it is
-// sorted.
+// size returns the size of the result of q, or a fault if the result exceeds the budget.
+func (r *readBudget) size(v view, q mvcc.Query) (int64, *fault.Error, error) {
+	q.Measure, q.MaxBytes = true, r.left+1
+	page, err := v.Read(q)
+	if err != nil {
+		return 0, nil, err
+	}
+	bytes := sizeBytes(page.Size)
+	if bytes > r.left {
+		return 0, r.errExceeded, nil
+	}
+	return bytes, nil, nil
+}
+
+// sortsRange reports whether q sorts the versions of a range.
+func sortsRange(q *mvcc.Query) bool {
+	return !q.CountOnly && (q.Target != mvcc.SortByKey || q.Order == mvcc.SortDescend) && !q.Span.SingleKey()
+}
+
+// checkWholeSpan applies the rule of the feature levels below levelSortedLimits.
+func (r *readBudget) checkWholeSpan(v view, q mvcc.Query) (*fault.Error, error) {
+	if !r.sortsWholeSpan || !sortsRange(&q) {
+		return nil, nil
+	}
+	_, f, err := r.size(v, mvcc.Query{Span: q.Span, Revision: q.Revision, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue})
+	return f, err
+}
+
+// sortedPage is like page for a sorted range. A sort cannot stop when the budget is used up, so the
+// versions that it keeps are measured first, unless it keeps only one.
+func (r *readBudget) sortedPage(v view, q mvcc.Query) (mvcc.Page, *fault.Error, error) {
+	f, err := r.checkWholeSpan(v, q)
+	if !r.sortsWholeSpan && q.Limit != 1 {
+		kept := q
+		kept.KeysOnly = q.KeysOnly && q.Target != mvcc.SortByValue
+		_, f, err = r.size(v, kept)
+	}
+	if f != nil || err != nil {
+		return mvcc.Page{}, f, err
+	}
+
+	page, err := v.Read(q)
+	return page, nil, err
+}
+
+// page returns the result of q, or a fault if the result exceeds the budget. Memory use stays in
+// proportion to the budget.
 func (r *readBudget) page(v view, q mvcc.Query) (mvcc.Page, *fault.Error, error) {
-	if !q.CountOnly && (q.Target != mvcc.SortByKey || q.Order == mvcc.SortDescend) && !q.Span.SingleKey() {
-		all := mvcc.Query{Span: q.Span, Revision: q.Revision, NoCount: true, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue}
-		if _, f, err := r.page(v, all); f != nil || err != nil {
-			return mvcc.Page{}, f, err
-		}
-		page, err := v.Read(q)
-		return page, nil, err
+	if sortsRange(&q) {
+		return r.sortedPage(v, q)
 	}
 	if most := r.left + 1; q.MaxBytes <= 0 || q.MaxBytes > most {
 		q.MaxBytes = most
