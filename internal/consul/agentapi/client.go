@@ -103,7 +103,7 @@ func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catal
 	if err := requireForwardable(who); err != nil {
 		return catalog.Outcome{}, err
 	}
-	body, err := c.invoke(ctx, rpcRequest{path: pathDiscover + "?" + queryDetails, who: who, body: catalog.AppendOps(nil, ops), write: true})
+	body, err := c.invokeReserving(ctx, rpcRequest{path: pathDiscover + "?" + queryDetails, who: who, body: catalog.AppendOps(nil, ops), write: true})
 	if err != nil {
 		if denied, ok := errors.AsType[*deniedOps](err); ok {
 			return denied.outcome, denied.fault
@@ -200,8 +200,9 @@ func (c *Client) Free(ctx context.Context, address string) (bool, error) {
 
 // rpcRequest describes one call and its retry policy.
 type rpcRequest struct {
-	page string // see headerPage
-	part string // see headerPart
+	page     string // see headerPage
+	part     string // see headerPart
+	announce bool   // see headerAnnounce
 
 	path      string
 	who       policy.Principal // the zero value for calls that need no token
@@ -346,6 +347,9 @@ func (c *Client) attemptOn(ctx context.Context, g *generation, address string, q
 	if q.part != "" {
 		r.Header.Set(headerPart, q.part)
 	}
+	if q.announce {
+		r.Header.Set(headerAnnounce, "1")
+	}
 	if q.page != "" {
 		r.Header.Set(headerPage, q.page)
 	}
@@ -447,6 +451,8 @@ func (c *Client) decodeResponse(q rpcRequest, answer []byte) ([]byte, error) {
 			return nil, &failure{err: ErrUnknownOutcome}
 		}
 		return nil, &failure{err: denied}
+	case head == answerLarge && q.announce:
+		return nil, &failure{err: decodeAnnouncement(r.B)}
 	case r.Bad || head > answerRefused:
 		if q.write {
 			return nil, &failure{err: ErrUnknownOutcome}

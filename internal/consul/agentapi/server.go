@@ -2,6 +2,7 @@ package agentapi
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"log/slog"
@@ -130,7 +131,8 @@ type caller struct {
 	limit    int
 	firstKey string
 
-	part catalog.Part // see headerPart
+	part     catalog.Part // see headerPart
+	announce bool         // see headerAnnounce
 }
 
 // Serve handles connections from l until ctx is done or l fails. Serve closes l and returns after
@@ -219,7 +221,7 @@ type call func(ctx context.Context, from caller, body []byte) ([]byte, error)
 func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	for path, c := range map[string]call{
-		pathDiscover: s.discover, pathRenew: s.renew, pathServers: s.servers, pathJoin: s.join, pathLookup: inTurns(s.lookup), pathOperate: s.operate,
+		pathDiscover: inTurns(s.discover), pathRenew: s.renew, pathServers: s.servers, pathJoin: s.join, pathLookup: inTurns(s.lookup), pathOperate: s.operate,
 		pathIdentify: s.identify, pathACL: inTurns(s.acl), pathApprove: s.approve,
 	} {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, c) })
@@ -248,7 +250,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	w, r = counted.Wrap(w, r, usage.ConnOf(from.turns.Connection))
 	result, err := s.run(w, r, from, c)
 	s.answer(w, result, err)
-	counted.End(r.URL.Path == pathDiscover, err != nil && r.Context().Err() == nil)
+	counted.End(r.URL.Path == pathDiscover, err != nil && r.Context().Err() == nil && !Announced(err))
 	counted.LogIfSlow(s.o.Log, s.o.WarnAfter, r.URL.Path)
 }
 
@@ -382,7 +384,10 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request) ([]byte, er
 func (s *Server) answer(w http.ResponseWriter, result []byte, err error) {
 	head := []byte{answerDone}
 	var unstarted refusal
+	var large announcement
 	switch {
+	case errors.As(err, &large):
+		head, result = binary.AppendUvarint([]byte{answerLarge}, uint64(large.bytes)), nil
 	case len(result) > 0 && err != nil && fault.From(err).Kind == fault.Denied:
 		head = appendFault([]byte{answerDenied}, err)
 	case errors.As(err, &unstarted):
@@ -412,7 +417,12 @@ func (s *Server) discover(ctx context.Context, from caller, body []byte) (result
 		return nil, refusal{ErrMalformed}
 	}
 	err = s.work(ctx, s.active, func(ctx context.Context) error {
-		outcome, err := s.o.Directory.Discover(ctx, from.who, ops)
+		outcome, err := DiscoverWithinBudget(ctx, ops, wireFactor, func(ctx context.Context) (catalog.Outcome, error) {
+			if from.announce {
+				ctx = announcing(ctx)
+			}
+			return s.o.Directory.Discover(ctx, from.who, ops)
+		})
 		if err == nil || from.details && len(outcome.Failures) > 0 {
 			result = catalog.AppendOutcome(nil, &outcome)
 		}
@@ -429,7 +439,7 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 	q.Query.Limit, q.Query.From = from.limit, from.firstKey
 	q.Part, q.Shared = from.part, true
 	look := func(ctx context.Context) error {
-		found, err := LookupWithinBudget(ctx, q, 2, func(q core.LookupRequest) (core.Answer, error) { return s.o.Directory.Lookup(ctx, from.who, q) })
+		found, err := LookupWithinBudget(ctx, q, wireFactor, func(q core.LookupRequest) (core.Answer, error) { return s.o.Directory.Lookup(ctx, from.who, q) })
 		if !from.details {
 			found.Filtered, found.Hidden = false, policy.NoSpace
 		}

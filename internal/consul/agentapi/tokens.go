@@ -60,6 +60,7 @@ func (s *Server) callerOf(r *http.Request) caller {
 	from.conn, from.details = from.who, r.URL.RawQuery == queryDetails
 	from.limit, from.firstKey = decodePage(r.Header)
 	from.part = decodePart(r.Header)
+	from.announce = r.Header.Get(headerAnnounce) != ""
 	escaped := r.Header.Get(headerToken)
 	secret, err := url.QueryUnescape(escaped)
 	if err != nil {

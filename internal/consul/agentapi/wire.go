@@ -31,6 +31,7 @@ const (
 	answerFault   = 1 // a fault follows; a write may have happened
 	answerRefused = 2 // a fault follows; the server did not start processing the call
 	answerDenied  = 3 // a fault follows, and then an outcome that lists the denied operations
+	answerLarge   = 4 // the call was not started, and the size of its results follows; see headerAnnounce
 )
 
 // Message size limits.

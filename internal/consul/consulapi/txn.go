@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
@@ -229,12 +230,8 @@ func (c *call) txn() error {
 		answer.Errors = append(answer.Errors, txnError{f.Op, f.What})
 	}
 	if status == http.StatusOK {
-		pairs := 0
-		for i := range out.Results {
-			pairs += len(out.Results[i].Pairs)
-		}
 		ctx := c.working()
-		if err := c.work.Expect(ctx, turns.Row*int64(pairs)); err != nil { // a tree can have any size
+		if err := c.work.Expect(ctx, encodingCost(&out, reads)); err != nil {
 			return err
 		}
 		answer.Results = c.api.txnResults(out.Results)
@@ -245,4 +242,19 @@ func (c *call) txn() error {
 	// A transaction goes through the Raft log, so its reads are always linearizable.
 	c.metaOf(out.Index, true, 0)
 	return c.json(status, txnReadResponse{txnAnswer: answer, Index: max(out.Index, 1), KnownLeader: true})
+}
+
+// encodingCost returns the cost of encoding a transaction's results. A write with a small response
+// never waits for a turn, so its cost is 0.
+func encodingCost(out *catalog.Outcome, readOnly bool) int64 {
+	bytes := out.Size()
+	if !readOnly && bytes <= budget.SmallBytes {
+		return 0
+	}
+
+	pairs := int64(0)
+	for i := range out.Results {
+		pairs += int64(len(out.Results[i].Pairs))
+	}
+	return max(bytes, turns.Row*pairs)
 }

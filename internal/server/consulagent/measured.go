@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -68,7 +69,7 @@ func (d server) countRequest(err error) {
 		return
 	}
 	d.metrics.Count(1, "rpc.request")
-	if err != nil {
+	if err != nil && !agentapi.Announced(err) {
 		d.metrics.Count(1, "rpc.request_error")
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -19,4 +20,11 @@ type bounded struct{ consulapi.Directory }
 // Lookup implements consulapi.Directory.
 func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	return agentapi.LookupWithinBudget(ctx, r, jsonFactor, func(r core.LookupRequest) (core.Answer, error) { return d.Directory.Lookup(ctx, who, r) })
+}
+
+// Discover implements consulapi.Directory.
+func (d bounded) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
+	return agentapi.DiscoverWithinBudget(ctx, ops, jsonFactor, func(ctx context.Context) (catalog.Outcome, error) {
+		return d.Directory.Discover(ctx, who, ops)
+	})
 }

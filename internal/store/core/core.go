@@ -184,6 +184,8 @@ type Core struct {
 	Pins       *Pins
 	Prefixes   *Prefixes
 
+	measurements *turns.Queue // see beginMeasurement
+
 	compactors []compactor
 	progress   progress
 	pacer      *pacer
@@ -247,7 +249,7 @@ func New(o Options) (*Core, error) {
 		clock: o.Clock, random: &random{log: o.Logger, from: o.Rand}, log: o.Logger, limits: o.Limits.withDefaults(),
 		member: o.Member, system: policy.NewSystem("holdfast"), timeout: 5*time.Second + 2*o.Election, election: o.Election, began: o.Clock(), tracer: o.Tracer,
 	}
-	c := &Core{base: newBase(env, &o), opt: o}
+	c := &Core{base: newBase(env, &o), opt: o, measurements: turns.NewQueue(1, nil)}
 	if c.opt.OpenState == nil {
 		c.opt.OpenState = func(e *storage.Engine) (*state.Machine, error) { return state.Open(e, state.Options{}) }
 	}

@@ -31,7 +31,8 @@ const (
 // ops afterwards.
 //
 // If ACL rules deny some operations, Discover returns both an error and an outcome whose Failures
-// list those operations. Results that the principal may not read are removed.
+// list those operations. Results that the principal may not read are removed. See also
+// WithReservation.
 func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	if err := checkSessions(ops); err != nil {
 		return catalog.Outcome{}, err
@@ -48,6 +49,9 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 		if c.isVoid(who, ops) {
 			return voidOutcome(ops), c.outlastSessionProofs(ctx, ops)
 		}
+	}
+	if err := c.reserveResults(ctx, who, r); err != nil {
+		return catalog.Outcome{}, err
 	}
 	out, err := call[*catalog.Outcome](c.base, ctx, who, r)
 	if err == nil {
