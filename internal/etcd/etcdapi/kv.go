@@ -142,7 +142,7 @@ func (a *API) checkRequestSize(size int) error {
 	return nil
 }
 
-func (a *API) put(ctx context.Context, c *putCall) (*putResponse, error) {
+func (a *API) put(ctx context.Context, c *putCall) (wireMessage, error) {
 	if err := c.check(); err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func (a *API) put(ctx context.Context, c *putCall) (*putResponse, error) {
 		return nil, err
 	}
 	c.message.release()
-	return &putResponse{header: a.headerAt(res.Revision), prev: res.Prev}, nil
+	return a.encoded(ctx, nil, &putResponse{header: a.headerAt(res.Revision), prev: res.Prev})
 }
 
 func (a *API) deleteRange(ctx context.Context, c *deleteCall) (wireMessage, error) {
@@ -181,7 +181,7 @@ func (a *API) deleteRange(ctx context.Context, c *deleteCall) (wireMessage, erro
 	if err != nil {
 		return nil, l.abort(err)
 	}
-	return a.encoded(l, &deleteResponse{header: a.headerAt(res.Revision), deleted: res.Deleted, prev: res.Prev})
+	return a.encoded(ctx, l, &deleteResponse{header: a.headerAt(res.Revision), deleted: res.Deleted, prev: res.Prev})
 }
 
 func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
@@ -217,7 +217,7 @@ func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
 	if c.writes {
 		defer c.message.release()
 	}
-	return a.encoded(l, newTxnResponse(a.headerAt(res.Revision), res))
+	return a.encoded(ctx, l, newTxnResponse(a.headerAt(res.Revision), res))
 }
 
 func (a *API) compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {

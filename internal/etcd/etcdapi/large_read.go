@@ -53,10 +53,13 @@ type pageResponse struct {
 // measured first. Skipping the measurement benefits locks and elections, which read a single key.
 const maxUnmeasuredLimit = 64
 
+// kvFields is an upper bound of the size of an encoded version, without its key and value.
+const kvFields = 56
+
 // encodedSize returns an upper bound of the size of a response with kvs.
 func encodedSize(kvs []mvcc.KV) int64 {
-	const header, fields = 128, 56
-	size := header + fields*len(kvs)
+	const header = 128
+	size := header + kvFields*len(kvs)
 	for i := range kvs {
 		size += len(kvs[i].Key) + len(kvs[i].Value)
 	}
@@ -140,58 +143,30 @@ func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeR
 		})
 }
 
-// sorted serves a sorted or filtered range, which requires all keys to be in memory at once.
+// sorted serves a sorted or filtered range, which requires its whole result to be in memory at once.
 func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequest, respond func(mvcc.Page) wireMessage) (wireMessage, error) {
-	bytes, err := a.measure(ctx, who, r, []*mvcc.Query{&r.Query})
-	for begun := 1; err != nil; begun++ {
-		switch {
-		case r.Query.Revision > 0 || !errors.Is(err, mvcc.ErrCompacted):
-			return nil, err
-		case begun == maxRestarts:
-			return nil, core.ErrTimeout
-		}
-		bytes, err = a.measure(ctx, who, r, []*mvcc.Query{&r.Query})
+	probe := r
+	probe.Continues = true // only the read that follows is audited
+	probe.Query.Measure = true
+	if r.Query.Target == mvcc.SortByValue {
+		probe.Query.KeysOnly = false // the sort holds the values
 	}
-	l, err := a.reserve(ctx, bytes)
+	measured, err := a.core.Range(ctx, who, probe)
 	if err != nil {
 		return nil, err
 	}
-	r.Serializable = true // measure has already caught up; never wait for a quorum while holding reserved memory
+
+	l, err := a.reserve(ctx, measured.Size.Bytes+kvFields*measured.Size.Keys)
+	if err != nil {
+		return nil, err
+	}
+
+	r.Serializable = true // the probe has already caught up; never wait for a quorum while holding reserved memory
 	page, err := a.core.Range(ctx, who, r)
 	if err != nil {
 		return nil, l.abort(err)
 	}
-	return a.encoded(l, respond(page))
-}
-
-// measure returns the number of bytes that the queries would currently read. Unless r is
-// serializable, this member first catches up with all writes that preceded
-// the call.
-func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeRequest, queries []*mvcc.Query) (sum int64, err error) {
-	r.Continues = true // only the actual read that follows is audited
-	for _, q := range queries {
-		r.Query = mvcc.Query{Span: q.Span, Revision: q.Revision, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue, NoCount: true, MaxBytes: largeBytes, Borrow: true}
-		page, err := a.core.Range(ctx, who, r)
-		r.Serializable = true
-		add := func(page mvcc.Page, _ bool) error {
-			for i := range page.KVs {
-				sum += int64(sizeMessage(sizeKV(&page.KVs[i])))
-			}
-			return nil
-		}
-		if err == nil {
-			err = add(page, false)
-		}
-		if err == nil && page.More {
-			r.Query.Span.Start = append(append([]byte{}, page.KVs[len(page.KVs)-1].Key...), 0)
-			err = a.core.RangeStream(ctx, who, r, largeBytes, add)
-		}
-		page.Release()
-		if err != nil {
-			return 0, err
-		}
-	}
-	return sum, nil
+	return a.encoded(ctx, l, respond(page))
 }
 
 // reserve reserves memory for a response of the given size, covering both the data read and its
@@ -208,60 +183,40 @@ func (a *API) reserve(ctx context.Context, bytes int64) (*largeResponse, error) 
 	return l, nil
 }
 
-// encoded encodes m into the reserved memory. If none was reserved, it returns m itself.
-func (a *API) encoded(l *largeResponse, m wireMessage) (wireMessage, error) {
-	if l == nil {
+// encoded encodes m into the memory that l has reserved, or returns m itself if m is small. l is nil
+// if the response was not measured, or was small at that time. Such a response counts against the
+// budget from the size at which a single key does.
+func (a *API) encoded(ctx context.Context, l *largeResponse, m wireMessage) (wireMessage, error) {
+	size := int64(m.wireSize())
+	if l == nil && size < largeBytes {
 		return m, nil
 	}
-	if err := l.add(m); err != nil {
+	if size <= budget.SmallBytes { // for example, a transaction has taken its smaller branch
 		l.drop()
-		return nil, err
+		return m, nil
+	}
+
+	if l == nil {
+		var err error
+		if l, err = a.reserve(ctx, size); err != nil {
+			return nil, err
+		}
+	}
+	if err := l.add(m); err != nil {
+		return nil, l.abort(err)
 	}
 	return l, nil
 }
 
-// responseQueries returns queries for everything that a transaction may return: its ranges, and the
-// previous versions of puts and deletes.
-func responseQueries(t *state.Txn, into []*mvcc.Query) []*mvcc.Query {
-	for _, ops := range [...][]state.Op{t.Success, t.Failure} {
-		for i := range ops {
-			switch op := &ops[i]; {
-			case op.Range != nil && !op.Range.CountOnly:
-				into = append(into, op.Range)
-			case op.Delete != nil && op.Delete.PrevKV:
-				into = append(into, &mvcc.Query{Span: op.Delete.Span})
-			case op.Put != nil && op.Put.PrevKV:
-				into = append(into, &mvcc.Query{Span: storage.KeySpan(op.Put.Key)})
-			case op.Txn != nil:
-				into = responseQueries(op.Txn, into)
-			}
-		}
-	}
-	return into
-}
-
-// reserveTxn reserves memory for the response to a transaction. A response with only a few
-// individual keys is considered small.
+// reserveTxn reserves memory for what the response to a transaction can contain. It returns nil for a
+// small response.
 func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn) (*largeResponse, error) {
-	queries := responseQueries(t, nil)
-	spans := 0
-	for _, q := range queries {
-		if !q.Span.SingleKey() {
-			spans++
-		}
-	}
-	if spans == 0 && len(queries) <= maxUnmeasuredKeys {
+	if t.MostKeys() <= maxUnmeasuredKeys {
 		return nil, nil
 	}
-	ctx, work := a.working(ctx, who)
-	defer work.End()
-	bytes, err := a.measure(ctx, who, core.RangeRequest{Space: t.Space, Serializable: true}, queries)
-	if err != nil {
-		return nil, nil // ignore the error; the transaction will report the correct one
-	}
-	return a.reserve(ctx, bytes)
+	return a.reserve(ctx, a.core.MeasureTxn(ctx, who, t))
 }
 
-// maxUnmeasuredKeys is the number of individual keys that a transaction may return without being
-// measured.
-const maxUnmeasuredKeys = 8
+// maxUnmeasuredKeys is the number of keys that a transaction may return without being measured. It
+// suffices for the writes of Kubernetes, and for locks, which read their own key and the owner's.
+const maxUnmeasuredKeys = 2

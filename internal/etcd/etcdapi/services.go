@@ -13,7 +13,7 @@ func (a *API) allServices() []service {
 	return []service{
 		{a.kvServiceDesc(), a},
 		{a.watchServiceDesc(), a},
-		{&pb.Lease_ServiceDesc, leaseServer{API: a}},
+		{a.leaseServiceDesc(), leaseServer{API: a}},
 		{&pb.Cluster_ServiceDesc, clusterServer{API: a}},
 		{&pb.Auth_ServiceDesc, authServer{API: a}},
 		{&pb.Maintenance_ServiceDesc, maintenanceServer{API: a}},
