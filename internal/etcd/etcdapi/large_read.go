@@ -214,7 +214,7 @@ func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn
 	if t.MostKeys() <= maxUnmeasuredKeys {
 		return nil, nil
 	}
-	return a.reserve(ctx, a.core.MeasureTxn(ctx, who, t))
+	return a.reserve(ctx, a.core.Measurements.Txn(ctx, who, t))
 }
 
 // maxUnmeasuredKeys is the number of keys that a transaction may return without being measured. It

@@ -184,7 +184,7 @@ type Core struct {
 	Pins       *Pins
 	Prefixes   *Prefixes
 
-	measurements *turns.Queue // see beginMeasurement
+	Measurements *Measurements
 
 	compactors []compactor
 	progress   progress
@@ -249,7 +249,7 @@ func New(o Options) (*Core, error) {
 		clock: o.Clock, random: &random{log: o.Logger, from: o.Rand}, log: o.Logger, limits: o.Limits.withDefaults(),
 		member: o.Member, system: policy.NewSystem("holdfast"), timeout: 5*time.Second + 2*o.Election, election: o.Election, began: o.Clock(), tracer: o.Tracer,
 	}
-	c := &Core{base: newBase(env, &o), opt: o, measurements: turns.NewQueue(1, nil)}
+	c := &Core{base: newBase(env, &o), opt: o}
 	if c.opt.OpenState == nil {
 		c.opt.OpenState = func(e *storage.Engine) (*state.Machine, error) { return state.Open(e, state.Options{}) }
 	}
@@ -280,6 +280,7 @@ func New(o Options) (*Core, error) {
 	c.pacer = &pacer{base: c.base, paced: []pacedClock{&c.Leases.lessor, &c.Sessions.expiry}}
 	c.Encryption = &Encryption{c.base}
 	c.Copies = &Copies{base: c.base, slots: make(chan struct{}, maxStoreCopies)}
+	c.Measurements = &Measurements{base: c.base, queue: turns.NewQueue(1, nil)}
 	c.Pins = &Pins{base: c.base}
 	c.Prefixes = &Prefixes{c.base, o.Compaction}
 	c.meters.wake, c.meters.progress = make(chan struct{}, 1), make(chan struct{})

@@ -50,7 +50,7 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 			return voidOutcome(ops), c.outlastSessionProofs(ctx, ops)
 		}
 	}
-	if err := c.reserveResults(ctx, who, r); err != nil {
+	if err := c.Measurements.reserveResults(ctx, who, r); err != nil {
 		return catalog.Outcome{}, err
 	}
 	out, err := call[*catalog.Outcome](c.base, ctx, who, r)

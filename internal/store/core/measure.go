@@ -11,21 +11,26 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// A write cannot be repeated after a wait for memory, so the APIs reserve the memory for its result
-// beforehand. This file measures such results in the member's applied state. The state can change
-// before the write is applied, so a result can exceed its measurement.
+// Measurements is the part of Core that predicts the size of results; callers reach it as
+// Core.Measurements. A write cannot be repeated after a wait for memory, so the APIs reserve the memory
+// for its result beforehand. The state can change before the write is applied, so a result can exceed
+// its measurement.
+type Measurements struct {
+	*base
+	queue *turns.Queue // see begin
+}
 
-// MeasureTxn returns the size that the result of t can have. It returns 0 if it cannot measure t,
-// for example because who may not run t, and leaves it to Txn to report and audit the error.
-func (c *Core) MeasureTxn(ctx context.Context, who policy.Principal, t *state.Txn) int64 {
+// Txn returns the size that the result of t can have. It returns 0 if it cannot measure t,
+// for example because who may not run t, and leaves it to Core.Txn to report and audit the error.
+func (s *Measurements) Txn(ctx context.Context, who policy.Principal, t *state.Txn) int64 {
 	if !t.ReadOnly() {
-		work := c.beginMeasurement(ctx, who)
+		work := s.begin(ctx, who)
 		defer work.End()
 		ctx = turns.With(ctx, work)
 	}
 
 	var bytes int64
-	err := scan(c.base, ctx, who, func(m *state.Machine, who policy.Principal, work *turns.Work) (err error) {
+	err := scan(s.base, ctx, who, func(m *state.Machine, who policy.Principal, work *turns.Work) (err error) {
 		if err := m.Authorize(who, t); err != nil {
 			return err
 		}
@@ -38,14 +43,14 @@ func (c *Core) MeasureTxn(ctx context.Context, who policy.Principal, t *state.Tx
 	return bytes
 }
 
-// beginMeasurement returns the work for measuring the result of a log command. A write must not wait
+// begin returns the work for measuring the result of a log command. A write must not wait
 // behind lists, but thousands of concurrent scans would delay the Raft loop. Long measurements
 // therefore wait only for each other, as their commands do when they are applied.
-func (c *Core) beginMeasurement(ctx context.Context, who policy.Principal) *turns.Work {
-	work := c.Callers.BeginWork(ctx, who)
+func (s *Measurements) begin(ctx context.Context, who policy.Principal) *turns.Work {
+	work := s.Callers.BeginWork(ctx, who)
 	work.OnWait = turns.From(ctx).Waiting
 	if work.Caller.Queue != nil {
-		work.Caller.Queue = c.measurements
+		work.Caller.Queue = s.queue
 	}
 	return work
 }
@@ -68,15 +73,15 @@ func ReservationOf(ctx context.Context) Reservation {
 }
 
 // reserveResults calls the Reservation of ctx, if there is one, for the results of r.
-func (c *Core) reserveResults(ctx context.Context, who policy.Principal, r *state.ConsulTxn) error {
+func (s *Measurements) reserveResults(ctx context.Context, who policy.Principal, r *state.ConsulTxn) error {
 	reserve := ReservationOf(ctx)
 	if reserve == nil || state.Validate(r) != nil {
 		return nil
 	}
 
 	var size catalog.ResultSize
-	work := c.beginMeasurement(ctx, who)
-	err := scan(c.base, turns.With(ctx, work), who, func(m *state.Machine, who policy.Principal, work *turns.Work) (err error) {
+	work := s.begin(ctx, who)
+	err := scan(s.base, turns.With(ctx, work), who, func(m *state.Machine, who policy.Principal, work *turns.Work) (err error) {
 		if err := m.Authorize(who, r); err != nil {
 			return err
 		}
