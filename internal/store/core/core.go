@@ -184,6 +184,8 @@ type Core struct {
 	Pins       *Pins
 	Prefixes   *Prefixes
 
+	Measurements *Measurements
+
 	compactors []compactor
 	progress   progress
 	pacer      *pacer
@@ -278,6 +280,7 @@ func New(o Options) (*Core, error) {
 	c.pacer = &pacer{base: c.base, paced: []pacedClock{&c.Leases.lessor, &c.Sessions.expiry}}
 	c.Encryption = &Encryption{c.base}
 	c.Copies = &Copies{base: c.base, slots: make(chan struct{}, maxStoreCopies)}
+	c.Measurements = &Measurements{base: c.base, queue: turns.NewQueue(1, nil)}
 	c.Pins = &Pins{base: c.base}
 	c.Prefixes = &Prefixes{c.base, o.Compaction}
 	c.meters.wake, c.meters.progress = make(chan struct{}, 1), make(chan struct{})
