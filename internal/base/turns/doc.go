@@ -16,6 +16,9 @@
 //     level, newcomers get three of four turns. Regulars, which have had a turn recently, share
 //     the rest by the time that they have used.
 //   - Newcomers are served in the order of arrival, unless callers are giving up; see [Order].
+//   - Work in steps, such as a watch that catches up, does not have to wait for the longer turns of
+//     its own connection. One step at a time runs beside such a turn, and the steps of a connection
+//     share that time equally.
 //
 // Queue.mu is a leaf lock.
 package turns

@@ -34,6 +34,10 @@ type flow struct {
 	regulars                 flowHeap
 	clock                    time.Duration // used, of the regular that was served last
 	choices, newcomersServed uint
+
+	// The waiting steps of a connection are also in steps. Its clock follows them, because a request
+	// is never a regular.
+	steps stepHeap
 }
 
 // child returns the child with the given key, and counts one more work in it.

@@ -23,7 +23,8 @@ const (
 	lingerTime = time.Second
 )
 
-// MostTurns returns the highest number of concurrent turns of a queue with the given slots.
+// MostTurns returns the highest number of concurrent turns of a queue with the given slots. One
+// step can run beside them.
 func MostTurns(slots int) int { return slots + extraTurns }
 
 // Queue assigns the turns of one member. It is safe for concurrent use.
@@ -34,6 +35,7 @@ type Queue struct {
 	root    flow
 	paused  list.List // of *Work that continues, oldest first
 	running []*Work   // oldest first
+	beside  *Work     // the step that runs beside them, and counts toward no limit
 	order   Order
 	choices uint
 	recheck *time.Timer // fires when the oldest short turn becomes long
@@ -70,6 +72,9 @@ func (q *Queue) Stats() Stats {
 	defer q.mu.Unlock()
 	s := q.stats
 	s.Running = len(q.running)
+	if q.beside != nil {
+		s.Running++
+	}
 	return s
 }
 
@@ -91,6 +96,7 @@ func (q *Queue) request(w *Work, stay bool) bool {
 	} else {
 		w.state = waiting
 	}
+	w.offerStep(now)
 	q.stats.Waiting++
 	q.dispatchLocked(now)
 	if w.state != running && !stay {
@@ -120,6 +126,7 @@ func (q *Queue) overloaded(gone bool) {
 
 func (q *Queue) withdrawLocked(w *Work, keepPlace bool) {
 	q.stats.Waiting--
+	w.withdrawStep()
 	if keepPlace && w.state == waiting {
 		w.state = away
 		return
@@ -158,12 +165,22 @@ func (q *Queue) release(w *Work, ahead bool, rest time.Duration) {
 		q.linger(conn, lingerTime)
 	}
 	conn.ended = now
-	i := slices.Index(q.running, w)
-	q.running = slices.Delete(q.running, i, i+1)
-	w.flow.count(-1, now.Sub(w.since))
-	if w.Meter != nil {
-		w.Meter.Worked(now.Sub(w.since))
+
+	took := now.Sub(w.since)
+	if w == q.beside {
+		q.beside = nil
+		w.flow.count(0, took)
+	} else {
+		i := slices.Index(q.running, w)
+		q.running = slices.Delete(q.running, i, i+1)
+		w.flow.count(-1, took)
 	}
+	w.steps.last = took
+	w.steps.used += took
+	if w.Meter != nil {
+		w.Meter.Worked(took)
+	}
+
 	q.removeLocked(w)
 	q.dispatchLocked(now)
 }
@@ -195,8 +212,19 @@ func (q *Queue) restLocked(client *flow, rest time.Duration) {
 	})
 }
 
-// dispatchLocked starts all turns that may start.
+// dispatchLocked starts all turns that may start, and then a step beside them.
 func (q *Queue) dispatchLocked(now time.Time) {
+	q.fillSlotsLocked(now)
+	if q.beside != nil {
+		return
+	}
+	if w := q.chooseStepLocked(); w != nil {
+		q.beside = w
+		q.startLocked(w, now, 0)
+	}
+}
+
+func (q *Queue) fillSlotsLocked(now time.Time) {
 	for len(q.running) < q.root.limit && (q.paused.Len() > 0 || q.root.ready()) {
 		if i := len(q.running) - q.slots; i >= 0 && now.Sub(q.running[i].since) < longTurn {
 			q.recheckLocked(longTurn - now.Sub(q.running[i].since))
@@ -211,7 +239,8 @@ func (q *Queue) dispatchLocked(now time.Time) {
 			q.removeLocked(w)
 			continue
 		}
-		q.startLocked(w, now)
+		q.running = append(q.running, w)
+		q.startLocked(w, now, 1)
 	}
 }
 
@@ -237,15 +266,16 @@ func (q *Queue) chooseLocked(now time.Time) *Work {
 	return from.choose(&q.order, now)
 }
 
-func (q *Queue) startLocked(w *Work, now time.Time) {
+// startLocked begins the turn of w, which counts as the given number of turns toward the limits.
+func (q *Queue) startLocked(w *Work, now time.Time, turns int) {
+	w.beginStep()
 	if w.state == continuing {
 		q.paused.Remove(w.place)
 	}
 	q.stats.Waiting--
 	q.stats.Turns++
 	w.state, w.since = running, now
-	w.flow.count(1, 0)
-	q.running = append(q.running, w)
+	w.flow.count(turns, 0)
 	wait.Signal(w.started)
 	q.watchLocked()
 }

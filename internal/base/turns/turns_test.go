@@ -332,8 +332,8 @@ func TestRandomCallersKeepTheLimits(t *testing.T) {
 						interrupt, stop := context.WithTimeout(t.Context(), some(time.Second))
 						w.InterruptOn(interrupt.Done())
 						if w.Do(ctx, func() error { return w.Spend(r.IntN(2 * Small)) }) == nil && w.held {
-							if n := inTurn.Add(1); n > int64(MostTurns(slots)) {
-								t.Errorf("seed %d: %d turns at a time, want at most %d", seed, n, MostTurns(slots))
+							if n := inTurn.Add(1); n > int64(MostTurns(slots)+1) {
+								t.Errorf("seed %d: %d turns at a time, want at most %d and a step", seed, n, MostTurns(slots))
 							}
 							wait.For(ctx, some(2*longTurn))
 							inTurn.Add(-1)

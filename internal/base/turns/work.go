@@ -58,6 +58,7 @@ type Work struct {
 	started chan struct{} // capacity 1; signaled when a turn begins
 
 	interrupt <-chan struct{}
+	stepwise  bool // see Stepwise
 
 	// Queue.mu guards these fields.
 	state state
@@ -65,6 +66,7 @@ type Work struct {
 	since time.Time // start of the turn
 	flow  *flow
 	place *list.Element
+	steps steps
 }
 
 // ErrInterrupted is returned when the channel of Work.InterruptOn ends a wait.
@@ -93,6 +95,14 @@ func From(ctx context.Context) *Work {
 func (w *Work) InterruptOn(c <-chan struct{}) {
 	if w != nil {
 		w.interrupt = c
+	}
+}
+
+// Stepwise declares that all turns of w are short steps. Other work counts as steps only after a turn
+// that has ended with Yield. It must be called before the first turn.
+func (w *Work) Stepwise() {
+	if w != nil {
+		w.stepwise = true
 	}
 }
 
@@ -227,14 +237,16 @@ func (w *Work) Pause() bool {
 }
 
 // Yield ends the turn of w, if it has one, after a step that has produced a result. The next step
-// waits like a new request, but no longer counts as small.
+// no longer counts as small. It waits like a new request, or runs beside a turn of its connection.
 func (w *Work) Yield() { w.Rest(0) }
 
 // Rest is like Yield, but the turn counts toward Caller.Limit for d longer.
 func (w *Work) Rest(d time.Duration) {
 	if w != nil && w.queued {
+		held := w.held
 		w.release(false, d)
 		w.queued = false
+		w.steps.yielded = w.steps.yielded || held
 	}
 }
 
@@ -251,6 +263,7 @@ func (w *Work) End() {
 	if w != nil {
 		w.Yield()
 		w.spent, w.checkAt, w.large, w.ctx = 0, Small, false, nil
+		w.steps = steps{}
 	}
 }
 

@@ -29,7 +29,10 @@ type Memory interface {
 
 // Limit makes the stream's watches take turns as work while they catch up, and reserve large
 // revisions from memory, which may be nil. It must be called before Recv.
-func (s *Stream) Limit(work *turns.Work, memory Memory) { s.work, s.memory = work, memory }
+func (s *Stream) Limit(work *turns.Work, memory Memory) {
+	work.Stepwise()
+	s.work, s.memory = work, memory
+}
 
 // step is a part of what a watch has missed.
 type step struct {

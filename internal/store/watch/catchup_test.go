@@ -149,7 +149,8 @@ func TestOnlyLargeCatchUpsWaitAndLiveEventsPassThem(t *testing.T) {
 		m, caller := start(t, nil), turns.Caller{Queue: turns.NewQueue(1, nil)}
 		first := m.fill(200, 1000)
 		last := m.rows.Revision()
-		other := turns.Begin(caller) // as a turn of the same connection, it blocks the stream for any time
+		other := turns.Begin(caller)
+		other.Stepwise() // as a step of the same connection, it blocks the stream for any time
 		must(t, other.Take(t.Context()))
 		wantRevisions(t, m.resume(Request{StartRevision: last - 9}, turns.Begin(caller), nil), last-9, last)
 
@@ -177,6 +178,21 @@ func TestOnlyLargeCatchUpsWaitAndLiveEventsPassThem(t *testing.T) {
 		if synctest.Wait(); next != last+1 || caller.Queue.Stats().Running != 0 {
 			t.Errorf("the watch is at %d with %+v, want %d and no turn", next, caller.Queue.Stats(), last+1)
 		}
+	})
+}
+
+func TestWatchCatchesUpBesideAListOfItsConnection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m, caller := start(t, nil), turns.Caller{Queue: turns.NewQueue(1, nil)}
+		first := m.fill(500, 1000)
+		list := turns.Begin(caller)
+		must(t, list.Take(t.Context()))
+		defer list.End()
+
+		s := m.resume(Request{StartRevision: first}, turns.Begin(caller), nil)
+
+		wantRevisions(t, s, first, m.rows.Revision())
 	})
 }
 
@@ -274,6 +290,7 @@ func TestSmallCatchUpAfterACanceledOneDoesNotWait(t *testing.T) {
 		m, caller := start(t, nil), turns.Caller{Queue: turns.NewQueue(1, nil)}
 		first, other := m.fill(1, turns.Small), turns.Begin(caller)
 		last := m.fill(1, 10)
+		other.Stepwise() // so that the stream's step cannot run beside it
 		must(t, other.Take(t.Context()))
 		defer other.End()
 		s := m.resume(Request{StartRevision: first}, turns.Begin(caller), nil)
