@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,7 +30,7 @@ type fleetProcess struct {
 	decoder         *json.Decoder
 }
 
-// startFleet writes the fleet's prefix, and starts its process. The first round has yet to begin, so
+// startFleet writes the fleet's prefixes, and starts its process. The first round has yet to begin, so
 // no history has to explain these writes.
 func (lab *laboratory) startFleet(ctx context.Context) (err error) {
 	config := fleetConfig{Clients: lab.o.fleet, Connections: lab.o.fleetConnections, Sources: lab.c.net.fleetAddresses()}
@@ -46,6 +47,9 @@ func (lab *laboratory) startFleet(ctx context.Context) (err error) {
 	var puts []clientv3.Op
 	for n := range fleetKeys {
 		puts = append(puts, clientv3.OpPut(fleetKey(n), lab.l.unique()))
+	}
+	for n := range bulkKeys {
+		puts = append(puts, clientv3.OpPut(bulkKey(n), strings.Repeat("b", bulkValueBytes)))
 	}
 	for batch := range slices.Chunk(puts, 100) {
 		if err := testkit.PollSlowly(ctx, recoverWithin, func() error {
@@ -219,7 +223,8 @@ func (lab *laboratory) reconnectWithoutFault(ctx context.Context) error {
 	return lab.attributeElections(ctx)
 }
 
-// convergeFleet ends a round with a change that must reach every client.
+// convergeFleet ends a round with a change that must reach every client, and with an answer for
+// every impatient caller.
 func (lab *laboratory) convergeFleet(ctx context.Context) error {
 	if lab.fleet == nil {
 		return nil
@@ -228,6 +233,9 @@ func (lab *laboratory) convergeFleet(ctx context.Context) error {
 		return err
 	}
 	if err := lab.awaitFleet(ctx); err != nil {
+		return err
+	}
+	if err := lab.awaitImpatient(ctx); err != nil {
 		return err
 	}
 	lab.tally("converged clients of the fleet", lab.o.fleet)

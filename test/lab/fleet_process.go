@@ -48,6 +48,7 @@ type fleetOrder struct{ Reconnect bool }
 type fleetReport struct {
 	Current    map[uint64]int // the clients whose watch has caught up, by the digest of their cache
 	Counts     map[string]int
+	Served     []int    // the teams whose impatient caller has had an answer
 	Violations []string // at most mostWords
 }
 
@@ -137,11 +138,16 @@ func (f *fleet) connect() (disconnect func(), err error) {
 		c.listed = c.listed && rand.IntN(restartOneIn) > 0
 		running.Go(func() { c.run(ctx, conns[n%len(conns)]) })
 	}
+	for team := range teams(f.Clients) {
+		for _, caller := range f.difficultCallers(team) {
+			running.Go(func() { caller(ctx) })
+		}
+	}
 	return disconnect, nil
 }
 
 // dial returns a connection to a random member, which moves to another member when it breaks.
-func (f *fleet) dial(source string) (*grpc.ClientConn, error) {
+func (f *fleet) dial(source string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	var state resolver.State
 	for _, n := range rand.Perm(len(f.Members)) {
 		state.Addresses = append(state.Addresses, resolver.Address{Addr: f.Members[n] + ":2379", ServerName: f.Members[n]})
@@ -149,7 +155,7 @@ func (f *fleet) dial(source string) (*grpc.ClientConn, error) {
 	members := manual.NewBuilderWithScheme("members")
 	members.InitialState(state)
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(source)}}
-	return grpc.NewClient("members:///", grpc.WithResolvers(members), grpc.WithTransportCredentials(credentials.NewTLS(f.tls)),
+	options = append(options, grpc.WithResolvers(members), grpc.WithTransportCredentials(credentials.NewTLS(f.tls)),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", address)
 		}),
@@ -158,6 +164,7 @@ func (f *fleet) dial(source string) (*grpc.ClientConn, error) {
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{BaseDelay: retryJitter, Multiplier: 1.6, Jitter: 0.5, MaxDelay: 2 * time.Second}, MinConnectTimeout: opTimeout,
 		}))
+	return grpc.NewClient("members:///", options...)
 }
 
 // compare fails if another client had other contents after the same change.

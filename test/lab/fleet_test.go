@@ -50,6 +50,26 @@ func TestFleetDetectsMissedAndRepeatedEvents(t *testing.T) {
 	}
 }
 
+func TestLeftoverOrMissingCountIsALeak(t *testing.T) {
+	const idle = `holdfast_answers_bytes 0
+holdfast_answers_waiting 0
+holdfast_turns_running 0
+holdfast_turns_waiting 0
+etcd_debugging_mvcc_watcher_total 0
+`
+	check(t, checkIdle(idle))
+
+	for line := range strings.Lines(idle) {
+		name := strings.Fields(line)[0]
+		for _, changed := range []string{"", name + " 1.048576e+06\n"} {
+			err := checkIdle(strings.Replace(idle, line, changed, 1))
+			if err == nil || !strings.Contains(err.Error(), name) {
+				t.Errorf("with the line %q: got %v, want an error that names %s", changed, err, name)
+			}
+		}
+	}
+}
+
 func TestFaultExplainsOnlyTheElectionsInItsWindow(t *testing.T) {
 	var lab laboratory
 	for _, window := range []struct {

@@ -42,6 +42,14 @@ func TestClusterSurvivesShortSchedule(t *testing.T) {
 	if r.Judged["converged clients of the fleet"] != o.fleet || r.Fleet.Counts["resumed watches"] == 0 || len(r.Elections) == 0 {
 		t.Errorf("got the fleet %+v and the elections %v, want %d converged clients, a resumed watch and an election", r.Fleet, r.Elections, o.fleet)
 	}
+	for _, what := range []string{"stalled readers", "abandoned watches", "impatient lists"} {
+		if r.Fleet.Counts[what] == 0 {
+			t.Errorf("the fleet had no %s", what)
+		}
+	}
+	if got := r.Judged["members whose counts returned to zero"]; got != o.members {
+		t.Errorf("the counts of %d members returned to zero, want %d", got, o.members)
+	}
 }
 
 // small is a history of a writer and a watch of all keys.

@@ -326,6 +326,9 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	err = lab.run(ctx)
 	if lab.fleet != nil {
 		lab.result.Fleet.CPUSeconds = lab.stopFleet().Seconds()
+		if err == nil && o.judgesLiveness() {
+			lab.checkCounts(ctx)
+		}
 	}
 	for _, f := range schedule {
 		if o.each && lab.result.Faults[f.Kind] == 0 {

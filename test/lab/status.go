@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"sync"
 	"time"
@@ -31,8 +32,18 @@ func (lab *laboratory) judged() (members []availability.Member) {
 
 // assessment returns the response from which `holdfast status --check` derives its exit code.
 func (c *cluster) assessment(ctx context.Context, m *member) (*admintypes.Status, error) {
+	body, err := c.fetch(ctx, m, "/holdfast/v1/status")
+	if err != nil {
+		return nil, err
+	}
+	s := new(admintypes.Status)
+	return s, json.Unmarshal(body, s)
+}
+
+// fetch returns the body of a path on a member's client port.
+func (c *cluster) fetch(ctx context.Context, m *member, path string) ([]byte, error) {
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{TLSClientConfig: c.tls.Clone(), DisableKeepAlives: true}}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, m.URL(clustertest.Client)+"/holdfast/v1/status", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, m.URL(clustertest.Client)+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -44,8 +55,7 @@ func (c *cluster) assessment(ctx context.Context, m *member) (*admintypes.Status
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the response is %s", response.Status)
 	}
-	s := new(admintypes.Status)
-	return s, json.NewDecoder(response.Body).Decode(s)
+	return io.ReadAll(response.Body)
 }
 
 // observe passes a sample to an outage, and records the result.
