@@ -61,8 +61,9 @@ type watchSession struct {
 	byInner   map[int64]*clientWatch
 	nextID    int64
 	nextInner int64
-	failed    chan error     // receives the error that terminated core's stream; capacity 1
-	counted   *usage.Request // nil after close, which other goroutines of the session can outlive
+	failed    chan error // receives the error that terminated core's stream; capacity 1
+	counted   *usage.Request
+	closed    bool // the call has ended; the goroutines that read requests and events can outlive it
 }
 
 // clientWatch is one watch of a session.
@@ -116,13 +117,19 @@ func resumable(ctx context.Context, err error) error {
 	return err
 }
 
+// close ends all watches. Afterwards, the session starts no watch and sends no response.
 func (s *watchSession) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	s.closed = true
 	s.counted.Watch(-len(s.byID))
-	s.counted = nil
+	clear(s.byID)
+	clear(s.byInner)
+
 	if s.stream != nil {
 		s.stream.Close()
+		s.stream = nil
 	}
 }
 
@@ -178,6 +185,12 @@ func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.closed {
+		// The transport still delivers requests that arrived before the client left. Nothing would
+		// close a stream that was opened now.
+		return watch.ErrClosed
+	}
+
 	h := s.a.header()
 	w, err := s.startLocked(ctx, r, key, h.revision)
 	s.counted.Finish(0, 0, err != nil)
