@@ -172,6 +172,14 @@ func (m *member) listWithoutRest(d dice, c *connection, l list) {
 	}
 }
 
+// keepPausing is a paused reader. Half of them come back on a new connection whenever they are cut.
+func (m *member) keepPausing(d dice, c *connection) {
+	m.pauseReading(d, c)
+	for returns := d.IntN(2) == 0; returns && m.life.Err() == nil; {
+		m.pauseReading(d, m.connectAs(c.caller.Client, c.caller.Host))
+	}
+}
+
 // pauseReading reads a part of an answer and then stalls, like curl with a pager.
 func (m *member) pauseReading(d dice, c *connection) {
 	l := d.list()
@@ -189,16 +197,8 @@ func (m *member) pauseReading(d dice, c *connection) {
 			return
 		}
 		c.stalled.Store(true)
-		m.countPaused(1)
 		<-ctx.Done()
-		m.countPaused(-1)
 	})
-}
-
-func (m *member) countPaused(n int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.paused += n
 }
 
 // readSlowly reads one answer at more than twice the required pace.

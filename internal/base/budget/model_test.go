@@ -28,6 +28,8 @@ const (
 	warmUp = 3 * time.Second
 	// servedWithin allows for several readers that stall one after another, and for unlucky retries.
 	servedWithin = 2 * time.Minute
+	// noticedWithin is the time in which the budget finds a closed connection while no caller asks it.
+	noticedWithin = 200 * time.Millisecond
 )
 
 // TestModel runs the queue of turns and the memory budget together, on a virtual clock, with callers
@@ -61,7 +63,6 @@ type member struct {
 
 	mu          sync.Mutex
 	unserved    map[string]bool
-	paused      int // readers that have stalled and are still connected
 	connections []*connection
 	dropped     []piece // the transport has dropped them without Put
 }
@@ -93,7 +94,7 @@ func runModel(t *testing.T, seed uint64) {
 	for _, c := range m.connections {
 		c.hangUp()
 	}
-	synctest.Wait()
+	wait.For(t.Context(), noticedWithin)
 	m.checkIdle()
 
 	for _, p := range m.dropped {
@@ -113,7 +114,7 @@ func (m *member) populate() {
 		l := d.list()
 		l.patience = patiences[d.IntN(len(patiences))]
 		conn := m.connect()
-		m.serve(fmt.Sprintf("lister %d, which %v", n, l), func(d dice, served func()) { m.keepListing(d, conn, l, served) })
+		m.serve(fmt.Sprintf("lister %d of %s, which %v", n, conn.caller.Client, l), func(d dice, served func()) { m.keepListing(d, conn, l, served) })
 	}
 	for n := range d.upTo(2) {
 		conn := m.connect()
@@ -126,7 +127,7 @@ func (m *member) populate() {
 	}
 	for range d.upTo(3) {
 		conn := m.connect()
-		m.start(func(d dice) { m.pauseReading(d, conn) })
+		m.start(func(d dice) { m.keepPausing(d, conn) })
 	}
 	for range d.upTo(1) {
 		conn := m.connect()
@@ -176,7 +177,14 @@ func (m *member) reportUnserved() {
 	for _, name := range names {
 		m.t.Errorf("not served within %v: %s", servedWithin, name)
 	}
-	m.t.Logf("%d paused readers are still connected; budget %+v; turns %+v", m.paused, memory, queue)
+
+	var paused []string
+	for _, c := range m.connections {
+		if c.stalled.Load() && !c.Closed() {
+			paused = append(paused, c.caller.Client)
+		}
+	}
+	m.t.Logf("paused readers that are still connected: %v; budget %+v; turns %+v", paused, memory, queue)
 }
 
 // checkLimits is called after each reservation.
