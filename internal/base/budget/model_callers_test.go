@@ -172,10 +172,10 @@ func (m *member) listWithoutRest(d dice, c *connection, l list) {
 	}
 }
 
-// keepPausing is a paused reader. Half of them come back on a new connection whenever they are cut.
+// keepPausing is a paused reader that returns on a new connection whenever it is cut.
 func (m *member) keepPausing(d dice, c *connection) {
 	m.pauseReading(d, c)
-	for returns := d.IntN(2) == 0; returns && m.life.Err() == nil; {
+	for m.life.Err() == nil {
 		m.pauseReading(d, m.connectAs(c.caller.Client, c.caller.Host))
 	}
 }

@@ -28,6 +28,9 @@ const (
 	warmUp = 3 * time.Second
 	// servedWithin allows for several readers that stall one after another, and for unlucky retries.
 	servedWithin = 2 * time.Minute
+	// servedAtLast applies if stalled readers always return. Their client then keeps giving way to
+	// other clients, and its other large answers can take minutes.
+	servedAtLast = 15 * time.Minute
 	// noticedWithin is the time in which the budget finds a closed connection while no caller asks it.
 	noticedWithin = 200 * time.Millisecond
 )
@@ -81,11 +84,11 @@ func runModel(t *testing.T, seed uint64) {
 		unserved:  map[string]bool{},
 	}
 
-	m.populate()
+	within := m.populate()
 	select {
 	case <-m.allServed:
-	case <-time.After(servedWithin):
-		m.reportUnserved()
+	case <-time.After(within):
+		m.reportUnserved(within)
 	}
 
 	// The remaining callers leave at whatever stage they are in.
@@ -104,10 +107,11 @@ func runModel(t *testing.T, seed uint64) {
 	wait.For(t.Context(), time.Minute) // the timers of the queue and the budget end
 }
 
-// populate starts the callers. Each seed omits some kinds, because one kind can hide the faults that
-// another would meet: a patient caller, for example, gets a paused reader cut for all others.
-func (m *member) populate() {
+// populate starts the callers, and returns the time in which they must be served. Each seed omits some
+// kinds of callers, because one kind can hide a fault that another would meet.
+func (m *member) populate() (within time.Duration) {
 	d := m.dice
+	within = servedWithin
 	patiences := []time.Duration{900 * time.Millisecond, 5 * time.Second, time.Hour}[:1+d.IntN(3)]
 
 	for n := range 1 + d.upTo(12) {
@@ -127,6 +131,11 @@ func (m *member) populate() {
 	}
 	for range d.upTo(3) {
 		conn := m.connect()
+		if d.IntN(4) > 0 {
+			m.start(func(d dice) { m.pauseReading(d, conn) })
+			continue
+		}
+		within = servedAtLast
 		m.start(func(d dice) { m.keepPausing(d, conn) })
 	}
 	for range d.upTo(1) {
@@ -136,6 +145,7 @@ func (m *member) populate() {
 	for range d.upTo(4) {
 		m.start(m.keepLeaving)
 	}
+	return within
 }
 
 // start runs a caller with its own random numbers.
@@ -164,7 +174,7 @@ func (m *member) serve(name string, caller func(d dice, served func())) {
 	})
 }
 
-func (m *member) reportUnserved() {
+func (m *member) reportUnserved(within time.Duration) {
 	memory, queue := m.budget.Stats(), m.queue.Stats()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -175,7 +185,7 @@ func (m *member) reportUnserved() {
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		m.t.Errorf("not served within %v: %s", servedWithin, name)
+		m.t.Errorf("not served within %v: %s", within, name)
 	}
 
 	var paused []string
