@@ -28,8 +28,8 @@ const (
 	warmUp = 3 * time.Second
 	// servedWithin allows for several readers that stall one after another, and for unlucky retries.
 	servedWithin = 2 * time.Minute
-	// servedAtLast applies if stalled readers always return. Their client then keeps giving way to
-	// other clients, and its other large answers can take minutes.
+	// servedAtLast applies if stalled readers always return. Their host then keeps giving way to
+	// other callers, and its other large answers can take minutes.
 	servedAtLast = 15 * time.Minute
 	// noticedWithin is the time in which the budget finds a closed connection while no caller asks it.
 	noticedWithin = 200 * time.Millisecond
