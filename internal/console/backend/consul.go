@@ -31,7 +31,7 @@ func consulClient(send func(context.Context, adminclient.RawRequest) (adminclien
 var kindOfStatus = map[int]fault.Kind{
 	http.StatusBadRequest: fault.Invalid, http.StatusRequestEntityTooLarge: fault.Invalid, http.StatusNotFound: fault.NotFound,
 	http.StatusUnauthorized: fault.Unauthenticated, http.StatusForbidden: fault.Denied, http.StatusConflict: fault.Conflict,
-	http.StatusTooManyRequests: fault.Exhausted, http.StatusNotImplemented: fault.Unsupported,
+	http.StatusTooManyRequests: fault.Exhausted, http.StatusInsufficientStorage: fault.Exhausted, http.StatusNotImplemented: fault.Unsupported,
 	http.StatusInternalServerError: fault.Unavailable, http.StatusServiceUnavailable: fault.Unavailable,
 }
 

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -65,7 +67,19 @@ func (c *call) fail(err error) {
 	if c.slot != agenttoken.None && isDenied(f) {
 		text += " (the request has no token, so " + c.slot.Describe() + " was used)"
 	}
-	writeText(c.w, statusOf(f.Kind), text)
+	status := statusOf(f.Kind)
+	if lacksSpace(f) {
+		status = http.StatusInsufficientStorage
+	}
+	writeText(c.w, status, text)
+}
+
+// lacksSpace distinguishes missing space from overload, which has the same kind. Consul sends 429 only
+// for overload, and some clients do not take that status for a failed write: Patroni demotes its
+// primary. Status 500 would make clients retry. The reasons are the same in every release, so a client
+// agent also recognizes the faults of an older server.
+func lacksSpace(f *fault.Error) bool {
+	return f.Is(state.ErrNoSpace) || f.Is(diskspace.ErrFull) || f.Is(access.ErrFull)
 }
 
 // statusOf returns the HTTP status for each kind of fault.
