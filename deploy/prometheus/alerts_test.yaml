@@ -186,6 +186,23 @@ tests:
             exp_annotations:
               summary: "The leader has changed 8 times in 15 minutes; each change blocks writes for about a second"
               runbook: docs/cluster/alerts.md#leader-changes
+  - name: a quota that refuses a few writes on two members, and an alarm
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_quota_refusals_total{job="a", instance="1", cause="prefix"}', values: '0x4 1x30'}
+      - {series: 'holdfast_quota_refusals_total{job="a", instance="2", cause="prefix"}', values: '0x4 3x30'}
+      - {series: 'holdfast_quota_refusals_total{job="a", instance="1", cause="store"}', values: '0x35'}
+      - {series: 'holdfast_quota_refusals_total{job="a", instance="1", cause="alarm"}', values: '0+1x35'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: HoldfastQuotaRefusals, exp_alerts: []}
+      - eval_time: 6m
+        alertname: HoldfastQuotaRefusals
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a, cause: prefix}
+            exp_annotations:
+              summary: A prefix quota has refused writes in the last 15 minutes
+              runbook: docs/cluster/troubleshooting.md#writes-fail-for-lack-of-space
+      - {eval_time: 25m, alertname: HoldfastQuotaRefusals, exp_alerts: []}
   - name: repeated write stalls, an endless stall, a short burst, and an unready member
     interval: 1m
     input_series:

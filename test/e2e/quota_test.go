@@ -35,6 +35,11 @@ func TestEveryMemberEnforcesAQuotaAfterARestart(t *testing.T) {
 			if out := c.Must("status"); !strings.Contains(out, "no problems found") || !strings.Contains(out, "holdfast quota list") || strings.Contains(out, "/batch/") {
 				t.Errorf("the status is\n%s\nwant no problem, and advice that names no prefix", out)
 			}
+			for _, h := range c.Members {
+				if out := c.Must("status", "--endpoints="+h.URL(clustertest.Client)); strings.Count(out, " 1 on ") != len(c.Members) {
+					t.Errorf("the status of %s is\n%s\nwant one refused write on each member", h, out)
+				}
+			}
 			at := "--endpoints=" + c.Admin.URL(clustertest.Client)
 			_, revision, _ := strings.Cut(c.Must("ctl", at, "del", "/batch/1", "-w", "fields"), `"Revision" : `)
 			c.Must("ctl", at, "compact", strings.Fields(revision)[0])
@@ -49,11 +54,15 @@ func TestConsulServersEnforceAQuotaForAgents(t *testing.T) {
 	agent := c.NewAgent("agent")
 	agent.Start()
 	c.Admin.Retry("quota", "set", "batch/", "1KiB", "--endpoints", c.Admin.URL(clustertest.ConsulHTTP))
+	txn := `[{"KV":{"Verb":"set","Key":"batch/1","Value":"` + strings.Repeat("v", 2000) + `"}}]`
 	for _, h := range []*clustertest.Host{c.Members[0], agent} {
-		for key, want := range map[string]int{"batch/1": http.StatusTooManyRequests, "shop/1": http.StatusOK} {
+		for key, want := range map[string]int{"batch/1": http.StatusInsufficientStorage, "shop/1": http.StatusOK} {
 			if status, body, err := h.Request(clustertest.ConsulHTTP, "PUT /v1/kv/"+key, strings.Repeat("v", 2000)); status != want {
 				t.Errorf("%s answers a write of %s with %d %q (%v), want %d", h, key, status, body, err, want)
 			}
+		}
+		if status, body, err := h.Request(clustertest.ConsulHTTP, "PUT /v1/txn", txn); status != http.StatusInsufficientStorage {
+			t.Errorf("%s answers a transaction with %d %q (%v), want 507", h, status, body, err)
 		}
 	}
 }

@@ -25,6 +25,7 @@ var (
 	JoinSecret          = declare("join-secret", Warning, "cluster/member-list.md#problems", "The join secret is revoked or differs between members")
 
 	PrefixQuota        = declare("prefix-quota", Advice, "cluster/applications.md#limit-a-prefix", "A prefix is near its quota")
+	QuotaRefusals      = declare("quota-refusals", Advice, "cluster/troubleshooting.md#writes-fail-for-lack-of-space", "A quota has recently refused writes")
 	StaleTrust         = declare("stale-trust", Advice, "certificates/revocation.md#members-without-a-leader", "A member serves only admins, because no leader has confirmed its revocations")
 	EtcdFilesPlaintext = declare("etcd-files-plaintext", Advice, "guides/migrating-from-etcd.md", "The imported files of etcd still contain its data in plaintext")
 	EtcdFilesIgnored   = declare("etcd-files-ignored", Advice, "guides/migrating-from-etcd.md", "The data directory contains files of etcd that are not served")

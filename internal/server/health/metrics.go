@@ -80,6 +80,7 @@ func (m *Monitor) collect(w MetricWriter) {
 	w.Gauge("etcd_debugging_mvcc_watcher_total", "The current number of open watches.", float64(c.Watchers))
 	collectKeys(w, m.Data.Keys())
 	m.collectStore(w)
+	collectQuotaRefusals(w, m.Core.Prefixes.QuotaRefusals())
 	m.collectPeers(w)
 	m.collectCertificates(w)
 	collectRefusals(w, m.Record.Refusals())

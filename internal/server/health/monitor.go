@@ -100,6 +100,9 @@ func (m *Monitor) report() *memberReport {
 	}
 	r.KMSRefusals, r.Copies, r.LeftBehind = m.KMSKeys.Refusals(), m.reportCopies(), m.LeftBehind.Running()
 	r.Forced = m.LeftBehind.RecentlyForced()
+	refused := m.Core.Prefixes.QuotaRefusals()
+	r.PrefixRefusals = reportRefused(refused.Prefix, r.Time)
+	r.StoreRefusals = reportRefused(refused.Store, r.Time)
 	if status.Leader != 0 {
 		r.Leader = admintypes.HexID(status.Leader)
 	}

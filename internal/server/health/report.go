@@ -82,6 +82,9 @@ type memberReport struct {
 
 	MostConnections string `json:"mostConnections,omitempty"` // names a caller; see nameCallers
 	BackupDirectory string `json:"backupDirectory,omitempty"` // why it does not see the leader's backups
+
+	PrefixRefusals refusedWrites `json:"prefixRefusals,omitzero"` // by the quotas of prefixes
+	StoreRefusals  refusedWrites `json:"storeRefusals,omitzero"`  // by the store's quota, without an alarm
 }
 
 // contact holds what this member has learned about a peer outside the Raft log.

@@ -60,6 +60,7 @@ type base struct {
 	lag            applyLag
 	meters         meters
 	quota          storeQuota
+	quotaRefusals  quotaRefusals
 	proposals      proposals
 	Callers        Callers
 	trust          trust
@@ -117,6 +118,9 @@ func (b *base) propose(ctx context.Context, who policy.Principal, r state.Reques
 		}
 		if errors.Is(err, state.ErrEncryptionChanged) && attempt < maxAttempts {
 			continue // this member has applied the new configuration by now
+		}
+		if who.Kind() != policy.System {
+			noteStoreRefusal(b, err)
 		}
 		b.refusedSlowly(ctx, who, state.Name(r), err)
 		return nil, err
@@ -212,7 +216,7 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 	if *held, err = checkPrefixQuotas(b, ctx, r); err != nil { // first, so that a refused write raises no alarm
 		return nil, err
 	}
-	if cost := state.Cost(r); cost > 0 {
+	if cost := storeCost(b, r); cost > 0 {
 		return r, b.checkQuota(ctx, r, cost)
 	}
 	return r, nil

@@ -11,10 +11,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
-	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Only the limits of quotas are replicated. Each member measures the prefixes for itself, and checks a
@@ -31,7 +29,8 @@ type meter struct {
 	limit   atomic.Int64
 	used    atomic.Int64 // too low during the first scan, and too high from a compaction until the next scan
 	pending atomic.Int64 // growth of the writes that this member has accepted, and that are in flight
-	refused atomic.Int64
+
+	refusals refusalTally
 
 	// meters.mu guards these fields.
 	written   int64        // size of all events since the meter was created
@@ -68,7 +67,9 @@ func (s *meters) load(m *state.Machine, previous []*meter) error {
 		if i := slices.IndexFunc(previous, func(p *meter) bool { return p.space == x.space && bytes.Equal(p.prefix, x.prefix) }); i >= 0 {
 			x = previous[i]
 		}
-		x.limit.Store(q.Limit)
+		if before := x.limit.Swap(q.Limit); q.Limit > before {
+			x.refusals.resolve()
+		}
 		list = append(list, x)
 	}
 	s.count(m, nil, nil)
@@ -122,70 +123,6 @@ func sizeOfEvents(revisions []mvcc.RevisionEvents, prefix []byte) (size int64) {
 	return size
 }
 
-// growth returns the most that r can add below a prefix, without deletions and the releases of locks.
-func (x *meter) growth(b *base, r state.Request) (size int64) {
-	switch r := r.(type) {
-	case *state.Encrypted:
-		return x.growth(b, r.Request)
-	case *state.Put:
-		if r.Space == x.space {
-			return x.growthOfPut(r)
-		}
-	case *state.Txn:
-		if r.Space == x.space {
-			return x.growthOfTxn(r)
-		}
-	case *state.ConsulTxn:
-		for i := range r.Ops {
-			if op := &r.Ops[i]; x.space == mvcc.SpaceConsulKV && op.Pair != nil && (op.Verb.Grows() || enlargesOnRelease(b, op)) {
-				size += x.growthOfPair(op.Pair)
-			}
-		}
-	}
-	return size
-}
-
-// freeRelease is the size up to which the value in the release of a lock never counts as a write.
-const freeRelease = 1 << 10
-
-// enlargesOnRelease reports whether op releases a lock and also stores a large value that is longer than
-// the current value.
-func enlargesOnRelease(b *base, op *catalog.Op) bool {
-	if op.Verb != catalog.KVUnlock || len(op.Pair.Value) <= freeRelease {
-		return false
-	}
-	g := b.acquire()
-	defer g.release()
-	page, err := g.machine.Space(mvcc.SpaceConsulKV).Read(g.machine.Engine(), mvcc.Query{Span: storage.KeySpan([]byte(op.Pair.Key)), NoCount: true})
-	return err != nil || len(page.KVs) == 0 || len(page.KVs[0].Value) < len(op.Pair.Value)
-}
-
-func (x *meter) growthOfPut(p *state.Put) int64 {
-	if !bytes.HasPrefix(p.Key, x.prefix) {
-		return 0
-	}
-	return mvcc.VersionBytes(p.Key, len(p.Value))
-}
-
-func (x *meter) growthOfPair(p *catalog.Pair) int64 {
-	return x.growthOfPut(&state.Put{Key: []byte(p.Key), Value: p.Value})
-}
-
-func (x *meter) growthOfTxn(t *state.Txn) (largest int64) {
-	for _, branch := range [...][]state.Op{t.Success, t.Failure} {
-		var size int64
-		for _, op := range branch {
-			if op.Put != nil {
-				size += x.growthOfPut(op.Put)
-			} else if op.Txn != nil {
-				size += x.growthOfTxn(op.Txn)
-			}
-		}
-		largest = max(largest, size)
-	}
-	return largest
-}
-
 // reserve adds size to the pending growth, unless that would exceed the limit.
 func (x *meter) reserve(size int64) bool {
 	for {
@@ -216,11 +153,13 @@ func (held reservation) release() {
 // reserve reserves room for r, or returns a meter whose limit r would exceed.
 func (s *meters) reserve(b *base, r state.Request) (held reservation, full *meter) {
 	for _, x := range s.all() {
-		size := x.growth(b, r)
+		size, exempt := x.growth(b, r)
 		if size == 0 {
 			continue
 		}
-		if !x.reserve(size) {
+		if exempt {
+			x.pending.Add(size) // A release needs no room, but leaves less for other writes.
+		} else if !x.reserve(size) {
 			held.release()
 			return nil, x
 		}
@@ -243,7 +182,7 @@ func checkPrefixQuotas(b *base, ctx context.Context, r state.Request) (reservati
 	if held, full = reserveOnDemand(b, ctx, r); full == nil {
 		return held, nil
 	}
-	full.refused.Add(1)
+	notePrefixRefusal(b, full)
 	return nil, errPrefixQuota
 }
 

@@ -123,12 +123,14 @@ func (p *Prefixes) NearQuota() int {
 
 // quotaUsage returns all quotas, and a channel that is closed when the next scan has finished.
 func (p *Prefixes) quotaUsage() (all []QuotaUsage, progress <-chan struct{}) {
+	now := p.clock()
 	g := p.acquire()
 	defer g.release()
 	p.meters.mu.Lock()
 	defer p.meters.mu.Unlock()
 	for _, x := range p.meters.all() {
-		all = append(all, QuotaUsage{Quota{x.space, string(x.prefix), x.limit.Load()}, x.used.Load(), x.due(g.machine), x.refused.Load()})
+		refused := x.refusals.read(now).Total
+		all = append(all, QuotaUsage{Quota{x.space, string(x.prefix), x.limit.Load()}, x.used.Load(), x.due(g.machine), refused})
 	}
 	return all, p.meters.progress
 }

@@ -65,7 +65,8 @@ func reserveOnDemand(b *base, ctx context.Context, r state.Request) (held reserv
 		if full == nil || full.space != mvcc.SpaceEtcd || !retry {
 			return held, full
 		}
-		retry = b.meters.awaitRoom(patience, full, full.growth(b, r)) && patience.Err() == nil
+		size, _ := full.growth(b, r)
+		retry = b.meters.awaitRoom(patience, full, size) && patience.Err() == nil
 	}
 }
 

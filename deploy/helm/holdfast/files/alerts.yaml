@@ -502,6 +502,14 @@ groups:
         annotations:
           summary: "The store on {{ $labels.instance }} is using {{ $value | humanizePercentage }} of its quota"
           runbook: docs/cluster/disk-failures.md#full-disks
+      # HoldfastNoSpace covers the writes that the NOSPACE alarm refuses.
+      - alert: HoldfastQuotaRefusals
+        expr: 'sum by (job, cause) (increase(holdfast_quota_refusals_total{cause!="alarm"}[15m])) > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: "A {{ $labels.cause }} quota has refused writes in the last 15 minutes"
+          runbook: docs/cluster/troubleshooting.md#writes-fail-for-lack-of-space
       - alert: HoldfastDiskSlow
         expr: 'histogram_quantile(0.99, sum by (job, instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.5'
         for: 5m
