@@ -27,8 +27,8 @@ func TestRefusedWritesOfAllMembersAreAdvice(t *testing.T) {
 		got = append(got, advice.What)
 	}
 	want := []string{
-		"writes were refused because they would exceed the quota of a prefix: 3 on m2, 1 on m3, most recently 1m30s ago",
-		"writes were refused because they would exceed the quota of the store: 2 on m3, most recently 0s ago",
+		"writes were refused because they would exceed the quota of a prefix: 3 on m2 (2), 1 on m3 (3), most recently 1m30s ago",
+		"writes were refused because they would exceed the quota of the store: 2 on m3 (3), most recently 0s ago",
 	}
 	if !slices.Equal(got, want) || len(a.Needs) > 0 {
 		t.Errorf("got the advice %q and the problems %v, want only the advice %q", got, a.Needs, want)
