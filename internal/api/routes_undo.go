@@ -5,7 +5,7 @@ import "holdfast.dev/holdfast/internal/api/admintypes"
 // Routes of `holdfast undo`. They use POST, so that keys stay out of URLs.
 var (
 	LocateUndo = post[admintypes.UndoTarget, admintypes.UndoPoint]("LocateUndo", "undo/locate", members, readPrefix,
-		"Finds a time or a revision in the history of a keyspace.")
+		"Finds a time or a revision in the history of a keyspace.", slow)
 	HoldUndo = post[admintypes.UndoHold, admintypes.UndoHeld]("HoldUndo", "undo/hold", members,
 		open("The caller must be allowed to read all keys with the prefix. The hold takes effect only if it may also write them."),
 		"Keeps automatic compactions from discarding a revision for one minute.")

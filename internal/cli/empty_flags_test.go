@@ -18,9 +18,9 @@ var refusesEmpty = strings.Fields(`
 	action actor admin-key admin-socket advertise-host allow-key as at audience audit-to backup-to by
 	ca cacert cert cert-ttl chain checkpoint claim client-ca client-cert client-key clients cluster
 	code-file code-out config confirm context copy crl crl-ttl crl-url csr csr-out data-dir datacenter
-	dir docker domain encryption-etcd-prefix encryption-provider-config endpoints exclude expiring
-	field file forget format from group history host hosts identity issued issuer-url key keys keyspace
-	kind lease listen listen-cfssl listen-client listen-peer log-format log-level made-by max-ttl
+	dir docker domain encryption-etcd-prefix encryption-provider-config endpoints exact-key exclude
+	expiring field file forget format from group history host hosts identity issued issuer-url key keys
+	keyspace kind lease listen listen-cfssl listen-client listen-peer log-format log-level made-by max-ttl
 	member min-hash mode name network new-key ocsp-url oidc-ca oidc-issuer oidc-jwks oidc-token-file
 	origin out outcome output owner password-file peer-urls permit pki-url policy prefix profile
 	profiles proof reason recipient recovery-file renew-before renew-grace resolver role root root-out
@@ -54,7 +54,7 @@ var emptyMeans = map[string]string{
 	"join-file":               "an empty member refuses to start",
 
 	"top --prefix":  "the caller measures all keys",
-	"undo --prefix": "the documented spelling of all keys, which are previewed and confirmed",
+	"undo --prefix": "see TestEmptyUndoPrefixIsRefused",
 
 	"etcd-ro":      "see TestEmptyPermissionIsRefused",
 	"etcd-rw":      "see TestEmptyPermissionIsRefused",
@@ -117,6 +117,17 @@ func refusal(t *testing.T, args ...string) string {
 		t.Fatalf("holdfast %q: got %v, want a usage error", args, err)
 	}
 	return err.Error()
+}
+
+func TestEmptyUndoPrefixIsRefused(t *testing.T) {
+	t.Parallel()
+	nowhere := "--endpoints=unix://" + t.TempDir() + "/none.sock"
+	for _, rest := range [][]string{{""}, {" "}, {"a/", "--prefix", ""}, {"", "--all-keys"}} {
+		got := refusal(t, append([]string{"undo", nowhere, "--at", "1", "--yes", "--prefix"}, rest...)...)
+		if !strings.Contains(got, "use --all-keys") {
+			t.Errorf("--prefix %q: got %q, want the flag for all keys", rest, got)
+		}
+	}
 }
 
 func TestEmptyPermissionIsRefused(t *testing.T) {

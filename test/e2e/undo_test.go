@@ -181,5 +181,61 @@ resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secre
 	c.Admin.Refused([]string{"undo", "--prefix", "/", "--at", "2d ago", "--code-file", c.Path("code")}, "the oldest backup was taken at")
 	other := clustertest.Start(t, clustertest.Server, 1)
 	other.Admin.Refused([]string{"undo", "--prefix", "/", "--at", "2d ago", "--from", c.Path("backups")}, "backups of these clusters")
-	wantPhrases(t, other.Must("undo", "--prefix", "shop/", "--at", "1"), "--keyspace consul-kv")
+	other.Admin.Refused([]string{"undo", "--prefix", "shop/", "--at", "1"}, "No key matches --prefix shop/", "--keyspace consul-kv")
+}
+
+func TestUndoWritesOnlyWhatIsSelected(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	c.Settle()
+	keys := []string{"shop", "shop/a", "shop2"}
+	for _, key := range keys {
+		c.Put(key, "earlier")
+	}
+	undo := undoCommand(c, "--at", nextSecond(c), "--yes")
+	for _, key := range keys {
+		deleteKey(t, c, key)
+	}
+
+	c.Admin.Refused(append(undo, "--prefix", "shop"), `also matches the name "shop2"`, "--exact-key shop")
+	wantPhrases(t, c.Must(append(undo, "--all-keys", "--dry-run")...), "3 keys deleted", "--all-keys --yes")
+	wantKeys(t, c, map[string]string{"shop": "", "shop/a": "", "shop2": ""})
+
+	var report struct{ Unmatched []string }
+	out := c.Must(append(undo, "--prefix", "shops/", "--exact-key", "shop", "--exact-key", "sho", "-o", "json")...)
+	check(t, json.Unmarshal([]byte(out), &report))
+	if want := []string{"shops/", "sho"}; !slices.Equal(report.Unmatched, want) {
+		t.Errorf("got the unmatched selectors %q, want %q", report.Unmatched, want)
+	}
+	wantKeys(t, c, map[string]string{"shop": "earlier", "shop/a": "", "shop2": ""})
+
+	c.Must(append(undo, "--prefix", "shop", "--partial-names")...)
+	wantKeys(t, c, map[string]string{"shop/a": "earlier", "shop2": "earlier"})
+}
+
+// The value exists for so short a time that the history usually has no time mark for it.
+func TestUndoWritesTheValueOfThatTimeOrFails(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []clustertest.Mode{clustertest.Server, clustertest.Consul} {
+		t.Run(string(mode), func(t *testing.T) {
+			t.Parallel()
+			c := clustertest.Start(t, mode, 1)
+			c.Settle()
+			c.Put("shop/price", "old")
+			nextSecond(c)
+			c.Put("shop/price", "new")
+			at := time.Now()
+			testkit.Until(t, "the millisecond has ended", func() bool { return time.Since(at) > time.Millisecond })
+			c.Put("other", "")
+			deleteKey(t, c, "shop/price")
+
+			out, err := c.Run(undoCommand(c, "--prefix", "shop/", "--at", at.Format(time.RFC3339Nano), "--yes")...)
+			if err == nil {
+				wantKeys(t, c, map[string]string{"shop/price": "new"})
+				return
+			}
+			wantPhrases(t, out+err.Error(), "cannot tell their state", "select a state from the history")
+			wantKeys(t, c, map[string]string{"shop/price": ""})
+		})
+	}
 }

@@ -19,6 +19,13 @@ const (
 type UndoScope struct {
 	Keyspace string `json:"keyspace,omitempty"` // etcd or consul-kv; the default is etcd, except on Consul servers
 	Prefix   []byte `json:"prefix,omitempty"`
+	Exact    bool   `json:"exact,omitempty"` // selects only the key that equals Prefix
+}
+
+// UndoActions says what an undo does besides bringing back deleted keys.
+type UndoActions struct {
+	RevertChanged bool `json:"revertChanged,omitempty"`
+	DeleteCreated bool `json:"deleteCreated,omitempty"`
 }
 
 // UndoTarget is a point in time, given as a time or as a revision of the keyspace.
@@ -26,6 +33,8 @@ type UndoTarget struct {
 	UndoScope
 	Time     time.Time `json:"time,omitzero"`
 	Revision int64     `json:"revision,omitempty"`
+	// Actions determines which changes around Time affect the undo.
+	Actions *UndoActions `json:"actions,omitempty"`
 }
 
 // UndoPoint locates an UndoTarget in the history of a keyspace.
@@ -34,9 +43,24 @@ type UndoPoint struct {
 	Keyspace string `json:"keyspace"`
 	Other    string `json:"other,omitempty"` // the cluster's other keyspace, if it has two
 
-	Revision int64     `json:"revision"`      // 0 if the history does not reach back to the target
+	Revision int64     `json:"revision"`      // 0 if the history cannot tell the state at the target
 	Time     time.Time `json:"time,omitzero"` // when the keyspace had Revision; never later than the target
 	Current  int64     `json:"current"`       // the latest revision
+
+	// Between is set if Revision is 0 because the history's times are too coarse for the target.
+	Between *UndoInterval `json:"between,omitempty"`
+}
+
+// UndoInterval is a period around a target in which the selected keys changed at unknown times.
+type UndoInterval struct {
+	Before UndoMoment `json:"before"`
+	After  UndoMoment `json:"after"`
+}
+
+// UndoMoment is a revision, and a time at which the keyspace had it.
+type UndoMoment struct {
+	Revision int64     `json:"revision"`
+	Time     time.Time `json:"time,omitzero"` // omitted if it is unknown
 }
 
 // UndoHoldTTL is how long a hold lasts unless it is sent again.
@@ -76,7 +100,8 @@ type UndoKey struct {
 	Leased   bool   `json:"leased,omitempty"`       // the version has a lease or a session
 }
 
-// UndoWrite is a list of independent changes to keys with a prefix.
+// UndoWrite is a list of independent changes to keys with a prefix. Each etcd key gets its own
+// revision, in any order.
 type UndoWrite struct {
 	UndoScope
 	Since   int64        `json:"since"` // a key that was written or deleted after this revision is skipped

@@ -1,4 +1,4 @@
-// Package undo compares an earlier state of some prefixes with the current state, and writes the
+// Package undo compares an earlier state of some keys with the current state, and writes the
 // differences back. The earlier state comes from the cluster's history or from a backup.
 //
 // Each pass reads both states in key order and holds one page of each, so its memory does not grow
@@ -7,9 +7,9 @@ package undo
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
@@ -17,16 +17,22 @@ import (
 // batchBytes is the size of keys and values above which a change starts a new request.
 const batchBytes = 1 << 20
 
-// A Source returns the page of the keys with a prefix that follows the key after.
-type Source func(ctx context.Context, prefix, after []byte) (admintypes.UndoPage, error)
+// A Source returns the page of the keys in a scope that follows the key after.
+type Source func(ctx context.Context, scope admintypes.UndoScope, after []byte) (admintypes.UndoPage, error)
 
 // Job describes one undo.
 type Job struct {
-	Prefixes  []string
+	Keyspace string
+	// Selectors are written in this order, so that owners can precede their dependents. A key belongs
+	// to the first selector that selects it.
+	Selectors []Selector
+	// PartialNames lets a prefix select its siblings; see Selector.
+	PartialNames bool
+
 	Then, Now Source
 	Since     int64 // a key that was written after this revision is skipped
 
-	RevertChanged, DeleteCreated bool // deleted keys are always restored
+	admintypes.UndoActions // deleted keys are always restored
 
 	Write    func(context.Context, admintypes.UndoWrite) (admintypes.UndoResult, error)
 	Progress func(keys int64) // called with the number of keys just compared
@@ -43,36 +49,38 @@ type Differences struct {
 	Newer  int64 `json:"newer"`  // they were written after Job.Since
 }
 
-// Distinct returns the sorted prefixes that no other prefix contains.
-func Distinct(prefixes []string) (distinct []string) {
-	for _, p := range slices.Sorted(slices.Values(prefixes)) {
-		if len(distinct) == 0 || !strings.HasPrefix(p, distinct[len(distinct)-1]) {
-			distinct = append(distinct, p)
-		}
-	}
-	return distinct
+// Plan is the result of Preview.
+type Plan struct {
+	Found     Differences
+	Writes    int64      // the number of keys that Apply would write or delete
+	Unmatched []Selector // the selectors without a key, then or now
 }
 
-// Preview counts the differences, and the keys that Apply would write or delete.
-func (j *Job) Preview(ctx context.Context) (d Differences, writes int64, err error) {
-	for _, prefix := range Distinct(j.Prefixes) {
-		err := j.compare(ctx, []byte(prefix), &d, func(admintypes.UndoChange) error {
-			writes++
+// Preview counts the differences. It returns a *SiblingError if a prefix has a sibling that the caller
+// may have meant to write.
+func (j *Job) Preview(ctx context.Context) (Plan, error) {
+	var plan Plan
+	for i, s := range j.Selectors {
+		matched, err := j.compare(ctx, i, &plan.Found, func(admintypes.UndoChange) error {
+			plan.Writes++
 			return nil
 		})
 		if err != nil {
-			return Differences{}, 0, err
+			return Plan{}, err
+		}
+		if !matched && !slices.Contains(plan.Unmatched, s) {
+			plan.Unmatched = append(plan.Unmatched, s)
 		}
 	}
-	return d, writes, nil
+	return plan, nil
 }
 
 // Apply writes the differences back. After an error, the result omits the request that failed, which
 // may have been applied in part.
 func (j *Job) Apply(ctx context.Context) (total admintypes.UndoResult, err error) {
-	for _, prefix := range Distinct(j.Prefixes) {
-		b := batch{job: j, total: &total, prefix: []byte(prefix)}
-		if err := j.compare(ctx, b.prefix, new(Differences), func(c admintypes.UndoChange) error { return b.add(ctx, c) }); err != nil {
+	for i, s := range j.Selectors {
+		b := batch{job: j, total: &total, scope: j.Scope(s)}
+		if _, err := j.compare(ctx, i, new(Differences), func(c admintypes.UndoChange) error { return b.add(ctx, c) }); err != nil {
 			return total, err
 		}
 		if err := b.flush(ctx); err != nil {
@@ -82,35 +90,61 @@ func (j *Job) Apply(ctx context.Context) (total admintypes.UndoResult, err error
 	return total, nil
 }
 
-// compare adds the keys with a prefix to d, and calls change for each key that must be written.
-func (j *Job) compare(ctx context.Context, prefix []byte, d *Differences, change func(admintypes.UndoChange) error) error {
-	earlier, current := cursor{source: j.Then, prefix: prefix}, cursor{source: j.Now, prefix: prefix}
+// compare adds the keys that belong to the selector with index i to d, and calls change for each key
+// that must be written. It reports whether the selector has a key, including those of earlier selectors.
+func (j *Job) compare(ctx context.Context, i int, d *Differences, change func(admintypes.UndoChange) error) (matched bool, err error) {
+	s := j.Selectors[i]
+	earlier := cursor{source: j.Then, scope: j.Scope(s)}
+	current := cursor{source: j.Now, scope: j.Scope(s)}
 	for {
-		then, err := earlier.peek(ctx)
-		if err != nil {
-			return err
-		}
-		now, err := current.peek(ctx)
+		then, now, err := nextKey(ctx, &earlier, &current)
 		if err != nil || then == nil && now == nil {
-			return err
+			return matched, err
 		}
-		if then != nil && now != nil {
-			switch bytes.Compare(then.Key, now.Key) {
-			case -1:
-				now = nil
-			case 1:
-				then = nil
-			}
-		}
-		earlier.pass(then)
-		current.pass(now)
 		j.Progress(1)
+		key := cmp.Or(then, now).Key
+
+		if !j.selects(key, s) {
+			_, differs := j.classify(then, now, new(Differences))
+			if differs && !j.selects(key, j.Selectors...) {
+				return matched, &SiblingError{Prefix: s.Key, Sibling: s.nameIn(key)}
+			}
+			continue
+		}
+		matched = true
+		if j.selects(key, j.Selectors[:i]...) {
+			continue
+		}
+
 		if c, wanted := j.classify(then, now, d); wanted {
 			if err := change(c); err != nil {
-				return err
+				return matched, err
 			}
 		}
 	}
+}
+
+// nextKey returns both versions of the next key, and moves past it. A version is nil if the key does not
+// exist in that state, and both are nil at the end.
+func nextKey(ctx context.Context, earlier, current *cursor) (then, now *admintypes.UndoKey, err error) {
+	if then, err = earlier.peek(ctx); err != nil {
+		return nil, nil, err
+	}
+	if now, err = current.peek(ctx); err != nil {
+		return nil, nil, err
+	}
+
+	if then != nil && now != nil {
+		switch bytes.Compare(then.Key, now.Key) {
+		case -1:
+			now = nil
+		case 1:
+			then = nil
+		}
+	}
+	earlier.pass(then)
+	current.pass(now)
+	return then, now, nil
 }
 
 // classify counts one key, and returns the change that undoes its difference. A version is nil if the
@@ -137,18 +171,19 @@ func (j *Job) classify(then, now *admintypes.UndoKey, d *Differences) (c adminty
 	return c, false
 }
 
-// cursor reads the keys with a prefix from a Source.
+// cursor reads the keys in a scope from a Source.
 type cursor struct {
-	source        Source
-	prefix, after []byte
-	keys          []admintypes.UndoKey // the rest of the current page
-	last          bool                 // no page follows
+	source Source
+	scope  admintypes.UndoScope
+	after  []byte
+	keys   []admintypes.UndoKey // the rest of the current page
+	last   bool                 // no page follows
 }
 
 // peek returns the next key, or nil at the end.
 func (c *cursor) peek(ctx context.Context) (*admintypes.UndoKey, error) {
 	if len(c.keys) == 0 && !c.last {
-		page, err := c.source(ctx, c.prefix, c.after)
+		page, err := c.source(ctx, c.scope, c.after)
 		if err != nil {
 			return nil, err
 		}
@@ -171,7 +206,7 @@ func (c *cursor) pass(k *admintypes.UndoKey) {
 type batch struct {
 	job     *Job
 	total   *admintypes.UndoResult
-	prefix  []byte
+	scope   admintypes.UndoScope
 	changes []admintypes.UndoChange
 	bytes   int
 }
@@ -195,7 +230,7 @@ func (b *batch) flush(ctx context.Context) error {
 	if len(b.changes) == 0 {
 		return nil
 	}
-	r, err := b.job.Write(ctx, admintypes.UndoWrite{Prefix: b.prefix, Since: b.job.Since, Changes: b.changes})
+	r, err := b.job.Write(ctx, admintypes.UndoWrite{UndoScope: b.scope, Since: b.job.Since, Changes: b.changes})
 	if err != nil {
 		return err
 	}

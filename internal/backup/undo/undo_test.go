@@ -31,9 +31,10 @@ func randomStore(random *rand.Rand) store {
 // source returns a copy of s in pages of three keys.
 func (s store) source() Source {
 	s = maps.Clone(s)
-	return func(_ context.Context, prefix, after []byte) (page admintypes.UndoPage, _ error) {
+	return func(_ context.Context, scope admintypes.UndoScope, after []byte) (page admintypes.UndoPage, _ error) {
 		for _, key := range slices.Sorted(maps.Keys(s)) {
-			if strings.HasPrefix(key, string(prefix)) && key > string(after) {
+			inScope := key == string(scope.Prefix) || !scope.Exact && strings.HasPrefix(key, string(scope.Prefix))
+			if inScope && key > string(after) {
 				page.Keys = append(page.Keys, s[key])
 			}
 		}
@@ -60,7 +61,7 @@ func expected(j *Job, then, now store) (want store, writes int64) {
 		key := fmt.Sprintf("%b", n)
 		old, existed := then[key]
 		current, exists := now[key]
-		selected := slices.ContainsFunc(j.Prefixes, func(p string) bool { return strings.HasPrefix(key, p) })
+		selected := slices.ContainsFunc(j.Selectors, func(s Selector) bool { return key == s.Key || !s.Exact && strings.HasPrefix(key, s.Key) })
 		protected := old.Leased || current.Leased || current.Modified > j.Since
 		differs := string(old.Value) != string(current.Value) || old.Flags != current.Flags
 		switch {
@@ -84,21 +85,22 @@ func TestUndoAgreesWithAModel(t *testing.T) {
 		then, now := randomStore(random), randomStore(random)
 		j := &Job{
 			Then: then.source(), Now: now.source(), Write: now.write, Progress: func(int64) {},
-			Since: 8, RevertChanged: random.IntN(2) == 0, DeleteCreated: random.IntN(2) == 0,
+			Since: 8, PartialNames: true, RevertChanged: random.IntN(2) == 0, DeleteCreated: random.IntN(2) == 0,
 		}
 		for range 1 + random.IntN(3) {
-			j.Prefixes = append(j.Prefixes, []string{"", "0", "1", "10", "101", "11", "110"}[random.IntN(7)])
+			key := []string{"", "0", "1", "10", "101", "11", "110"}[random.IntN(7)]
+			j.Selectors = append(j.Selectors, Selector{Key: key, Exact: key != "" && random.IntN(3) == 0})
 		}
 		want, writes := expected(j, then, now)
-		if _, planned, err := j.Preview(t.Context()); err != nil || planned != writes {
-			t.Fatalf("seed %d: the preview has %d writes (%v), want %d", seed, planned, err, writes)
+		if plan, err := j.Preview(t.Context()); err != nil || plan.Writes != writes {
+			t.Fatalf("seed %d: the preview has %d writes (%v), want %d", seed, plan.Writes, err, writes)
 		}
 		if done, err := j.Apply(t.Context()); err != nil || done.Restored != writes || !reflect.DeepEqual(now, want) {
 			t.Fatalf("seed %d: got %v after %d writes (%v), want %v after %d", seed, now, done.Restored, err, want, writes)
 		}
 		j.Now = now.source()
-		if _, planned, err := j.Preview(t.Context()); err != nil || planned != 0 {
-			t.Fatalf("seed %d: a second undo has %d writes (%v), want none", seed, planned, err)
+		if plan, err := j.Preview(t.Context()); err != nil || plan.Writes != 0 {
+			t.Fatalf("seed %d: a second undo has %d writes (%v), want none", seed, plan.Writes, err)
 		}
 	}
 }
@@ -112,8 +114,8 @@ func TestRequestsStayWithinTheLimits(t *testing.T) {
 	}
 	var sizes []int
 	j := &Job{
-		Prefixes: []string{""}, Now: store{}.source(), Progress: func(int64) {},
-		Then: func(context.Context, []byte, []byte) (admintypes.UndoPage, error) { return page, nil },
+		Selectors: []Selector{{}}, Now: store{}.source(), Progress: func(int64) {},
+		Then: func(context.Context, admintypes.UndoScope, []byte) (admintypes.UndoPage, error) { return page, nil },
 		Write: func(_ context.Context, w admintypes.UndoWrite) (admintypes.UndoResult, error) {
 			sizes = append(sizes, len(w.Changes))
 			return admintypes.UndoResult{}, nil

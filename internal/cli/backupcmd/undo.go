@@ -15,8 +15,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/undo"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -33,9 +35,13 @@ and writes only after a confirmation or with --yes. By default, it only brings
 back deleted keys. It skips keys that had or have a lease or a session, and
 keys that are written while it runs.
 
-The keys come from the cluster's history. If the history does not reach back far
-enough, they come from the scheduled backups. That requires the backup recovery
-code, and room for an encrypted copy of the store in $TMPDIR.`
+Prefixes and keys are written in the given order, so name owners before their
+dependents. The prefix "shop" selects "shop" and "shop/...", and the command
+fails if it would also have to write "shop2".
+
+The keys come from the cluster's history. If the history cannot tell their state
+at that time, they come from the scheduled backups. That requires the backup
+recovery code, and room for an encrypted copy of the store in $TMPDIR.`
 
 // maxUndoPage is the size limit of a page, which has at least one value in base64.
 const maxUndoPage = 2 * limits.MaxRequest
@@ -44,28 +50,30 @@ const maxUndoPage = 2 * limits.MaxRequest
 type undoCommand struct {
 	KeyFlags
 	selection
-	job                undo.Job
-	at, keyspace, from string
-	yes                bool
+	job                  undo.Job
+	at, keyspace, from   string
+	yes, dryRun, allKeys bool
 
 	cmd     *cobra.Command
 	members api.Caller
 	target  backupplan.Target
 	point   admintypes.UndoPoint
+	plan    undo.Plan
 	report  undoReport
 	release func() // ends the hold on the history; nil if there is none
 }
 
 // undoReport is the result of `holdfast undo`.
 type undoReport struct {
-	Keyspace string                 `json:"keyspace"`
-	Source   string                 `json:"source"` // history or backups
-	Revision int64                  `json:"revision"`
-	Time     time.Time              `json:"time,omitzero"` // omitted if --at is a revision
-	Found    undo.Differences       `json:"found"`
-	Planned  int64                  `json:"planned"`           // keys that the flags select for writing
-	Written  *admintypes.UndoResult `json:"written,omitempty"` // omitted if nothing was attempted
-	Finish   string                 `json:"finish,omitempty"`  // the command that does the remaining work
+	Keyspace  string                 `json:"keyspace"`
+	Source    string                 `json:"source"` // history or backups
+	Revision  int64                  `json:"revision"`
+	Time      time.Time              `json:"time,omitzero"` // omitted if --at is a revision
+	Found     undo.Differences       `json:"found"`
+	Planned   int64                  `json:"planned"`           // keys that the flags select for writing
+	Unmatched []string               `json:"unmatched"`         // the prefixes and exact keys without a key, then or now
+	Written   *admintypes.UndoResult `json:"written,omitempty"` // omitted if nothing was attempted
+	Finish    string                 `json:"finish,omitempty"`  // the command that does the remaining work
 }
 
 // NewUndo returns the command `holdfast undo`.
@@ -75,6 +83,9 @@ func NewUndo() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "undo", Short: "Bring back the keys of a prefix from an earlier time", Args: cobra.NoArgs, Long: undoHelp,
 		Example: `  holdfast undo --prefix /shop/ --at "10m ago"
+
+  # Show what an undo of one key would do:
+  holdfast undo --exact-key /shop/settings --at "10m ago" --dry-run
 
   # Also revert changed keys, and delete the keys that were created since:
   holdfast undo --prefix /shop/ --at 4711 --revert-changed --delete-created
@@ -96,7 +107,11 @@ func NewUndo() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringArrayVar(&u.job.Prefixes, "prefix", nil, `prefix of the keys, or "" for all keys (required; repeatable)`)
+	f.Var(selectorFlag{list: &u.job.Selectors}, "prefix", "select the keys with this `prefix` (repeatable)")
+	f.Var(selectorFlag{list: &u.job.Selectors, exact: true}, "exact-key", "select only this `key` (repeatable)")
+	f.BoolVar(&u.allKeys, "all-keys", false, "select all keys of the keyspace, after those of --prefix and --exact-key")
+	f.BoolVar(&u.job.PartialNames, "partial-names", false, `let a prefix such as "shop" also select "shop2"`)
+	f.BoolVar(&u.dryRun, "dry-run", false, "show the preview and write nothing")
 	f.StringVar(&u.at, "at", "", `point in time to return to: a revision, or a time such as "10m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (required)`)
 	cmdutil.AddKeyspaceFlag(cmd, &u.keyspace)
 	f.BoolVar(&u.job.RevertChanged, "revert-changed", false, "also give changed keys their earlier values")
@@ -114,9 +129,10 @@ func NewUndo() *cobra.Command {
 }
 
 func (u *undoCommand) checkFlags() (err error) {
+	if err := u.checkSelectors(); err != nil {
+		return cmdutil.UsageError(err)
+	}
 	switch {
-	case len(u.job.Prefixes) == 0:
-		return cmdutil.UsageError(errors.New(`--prefix is missing: specify a prefix such as /shop/, or "" for all keys`))
 	case u.at == "":
 		return cmdutil.UsageError(errors.New(`--at is missing: specify a time before the damage, such as "10m ago", or a revision`))
 	case u.job.Since < 0:
@@ -131,7 +147,7 @@ func (u *undoCommand) checkFlags() (err error) {
 
 func (u *undoCommand) run(ctx context.Context) error {
 	defer u.endHold()
-	if err := u.locate(ctx); err != nil {
+	if err := u.locate(ctx, u.target); err != nil {
 		return err
 	}
 	first := u.point
@@ -146,7 +162,8 @@ func (u *undoCommand) run(ctx context.Context) error {
 	}
 	u.endHold() // Reading the backups can take long.
 	return u.withBackups(ctx, func() error {
-		if err := u.locate(ctx); err != nil { // the previous revision may have been compacted by now
+		// The previous revision may have been compacted by now. Any target yields the current one.
+		if err := u.locate(ctx, backupplan.Target{}); err != nil {
 			return err
 		}
 		if u.point.Cluster != first.Cluster || u.point.Current < first.Current {
@@ -160,20 +177,27 @@ func (u *undoCommand) run(ctx context.Context) error {
 }
 
 // locate finds the target in the history, and the revision that counts as the present.
-func (u *undoCommand) locate(ctx context.Context) (err error) {
-	scope := admintypes.UndoScope{Keyspace: u.keyspace, Prefix: []byte(u.job.Prefixes[0])}
-	u.point, err = api.LocateUndo.Call(ctx, u.members, admintypes.UndoTarget{UndoScope: scope, Time: u.target.Time, Revision: u.target.Revision})
-	if errors.Is(err, admintypes.ErrNoRoute) {
-		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot undo"), "upgrade it, or select an upgraded member with --endpoints")
+func (u *undoCommand) locate(ctx context.Context, at backupplan.Target) (err error) {
+	send := func(ctx context.Context, t admintypes.UndoTarget) (admintypes.UndoPoint, error) {
+		return api.LocateUndo.Call(ctx, u.members, t)
 	}
+	u.job.Keyspace = u.keyspace
+	u.point, err = u.job.Locate(ctx, send, at.Time, at.Revision)
+
+	// 1.0.0-rc.3 would round the time, and give many keys one revision. It rejects the field
+	// "actions" with the reason of any bad request, so only the hint identifies it.
+	lacksField := errors.Is(err, pkitypes.ErrBadRequest) && strings.Contains(fault.From(err).Hint, "unknown field")
+	if lacksField || errors.Is(err, admintypes.ErrNoRoute) {
+		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot undo safely"), "upgrade it, or select an upgraded member with --endpoints")
+	}
+	u.job.Keyspace = u.point.Keyspace
 	u.report.Keyspace = u.point.Keyspace
 	return err
 }
 
 // keysAt returns the cluster's keys at a revision.
 func (u *undoCommand) keysAt(revision int64) undo.Source {
-	return func(ctx context.Context, prefix, after []byte) (admintypes.UndoPage, error) {
-		scope := admintypes.UndoScope{Keyspace: u.point.Keyspace, Prefix: prefix}
+	return func(ctx context.Context, scope admintypes.UndoScope, after []byte) (admintypes.UndoPage, error) {
 		return api.ReadUndo.UpTo(maxUndoPage).Call(ctx, u.members, admintypes.UndoRead{UndoScope: scope, After: after, Revision: revision})
 	}
 }
@@ -207,16 +231,24 @@ func (u *undoCommand) preview(ctx context.Context, oldest int64) (err error) {
 	send := func(ctx context.Context, h admintypes.UndoHold) (admintypes.UndoHeld, error) {
 		return api.HoldUndo.Call(ctx, u.members, h)
 	}
-	scope := admintypes.UndoScope{Keyspace: u.point.Keyspace, Prefix: []byte(u.job.Prefixes[0])}
-	u.release, err = undo.Hold(ctx, send, scope, oldest)
+	u.release, err = undo.Hold(ctx, send, u.job.Scope(u.job.Selectors[0]), oldest)
 	if err != nil {
 		return err
 	}
 
 	u.job.Now = u.keysAt(u.point.Current)
 	defer u.showProgress("compared").End()
-	u.report.Found, u.report.Planned, err = u.job.Preview(ctx)
-	return err
+	if u.plan, err = u.job.Preview(ctx); err != nil {
+		return explainSibling(err)
+	}
+
+	u.report.Found = u.plan.Found
+	u.report.Planned = u.plan.Writes
+	u.report.Unmatched = []string{}
+	for _, s := range u.plan.Unmatched {
+		u.report.Unmatched = append(u.report.Unmatched, s.Key)
+	}
+	return nil
 }
 
 func (u *undoCommand) showProgress(verb string) *cmdutil.Progress {
@@ -229,8 +261,16 @@ func (u *undoCommand) showProgress(verb string) *cmdutil.Progress {
 func (u *undoCommand) finish(ctx context.Context) error {
 	w, r := cmdutil.Notes(u.cmd), &u.report
 	u.printPreview(w)
-	if r.Planned == 0 {
-		fmt.Fprintln(w, "There is nothing to write."+u.emptyAdvice())
+	u.printUnmatched(w)
+	switch {
+	case r.Found == (undo.Differences{}):
+		return errors.Join(u.nothingMatches(), cmdutil.PrintIfJSON(u.cmd, r))
+	case r.Planned == 0:
+		fmt.Fprintln(w, "There is nothing to write.")
+		return cmdutil.PrintIfJSON(u.cmd, r)
+	case u.dryRun:
+		r.Finish = u.finishCommand()
+		fmt.Fprintf(w, "This dry run has changed nothing. To write, run:\n  %s\n", r.Finish)
 		return cmdutil.PrintIfJSON(u.cmd, r)
 	}
 	if err := u.confirm(w); err != nil {
@@ -238,7 +278,6 @@ func (u *undoCommand) finish(ctx context.Context) error {
 	}
 
 	u.job.Write = func(ctx context.Context, changes admintypes.UndoWrite) (admintypes.UndoResult, error) {
-		changes.Keyspace = r.Keyspace
 		return api.WriteUndo.Call(ctx, u.members, changes)
 	}
 	p := u.showProgress("processed")
@@ -256,7 +295,7 @@ func (u *undoCommand) confirm(w io.Writer) error {
 	}
 
 	r := &u.report
-	err := cmdutil.Confirm(u.cmd, fmt.Sprintf("Change %s below %s?", countKeys(r.Planned), cmdutil.Printable(shell.Join(u.job.Prefixes...))))
+	err := cmdutil.Confirm(u.cmd, fmt.Sprintf("Change %s of %s?", countKeys(r.Planned), describeSelectors(u.job.Selectors...)))
 	if !errors.Is(err, cmdutil.ErrNoTerminal) {
 		return err
 	}
@@ -269,7 +308,7 @@ func (u *undoCommand) confirm(w io.Writer) error {
 func (u *undoCommand) printPreview(w io.Writer) {
 	r, when := &u.report, ""
 	if !r.Time.IsZero() {
-		when = ", as of " + r.Time.UTC().Format("2006-01-02 15:04:05.999 MST")
+		when = ", as of " + formatUndoTime(r.Time)
 	}
 	fmt.Fprintf(w, "Keyspace %s at revision %d%s, from the %s. Since then:\n", r.Keyspace, r.Revision, when, r.Source)
 	changed, created := "kept; to revert, add --revert-changed", "kept; to delete, add --delete-created"
@@ -294,19 +333,6 @@ func (u *undoCommand) printPreview(w io.Writer) {
 	if r.Found.Newer > 0 {
 		line(r.Found.Newer, fmt.Sprint("written after revision ", u.job.Since), "skipped")
 	}
-}
-
-// emptyAdvice helps with a prefix that has no keys at either time.
-func (u *undoCommand) emptyAdvice() string {
-	switch {
-	case u.report.Found != (undo.Differences{}):
-		return ""
-	case u.keyspace == "" && u.point.Other != "":
-		return " No etcd key has that prefix, then or now. For Consul KV, add --keyspace " + u.point.Other + "."
-	case u.point.Keyspace == admintypes.KeyspaceConsulKV && strings.HasPrefix(u.job.Prefixes[0], "/"):
-		return " No key has that prefix, then or now. The keys of Consul KV usually have no leading slash."
-	}
-	return " No key has that prefix, then or now."
 }
 
 // printWritten reports the writes, which err may have ended, and returns the error of the command.
@@ -349,6 +375,9 @@ func (u *undoCommand) finishCommand() string {
 	if h := u.target.History; h != nil { // histories can have the same revisions
 		words = append(words, "--history", h.String())
 	}
+	words = append(words, selectorArgs(u.job.Selectors...)...)
+
+	replaced := []string{"at", "keep-after", "history", "prefix", "exact-key", "all-keys", "dry-run", "yes"}
 	u.cmd.Flags().Visit(func(f *pflag.Flag) {
 		values := []string{f.Value.String()}
 		if list, ok := f.Value.(pflag.SliceValue); ok {
@@ -356,7 +385,7 @@ func (u *undoCommand) finishCommand() string {
 		}
 		for _, value := range values {
 			switch {
-			case slices.Contains([]string{"at", "keep-after", "history", "yes"}, f.Name), cmdutil.AliasedFlag(f) != "":
+			case slices.Contains(replaced, f.Name), cmdutil.AliasedFlag(f) != "":
 			case f.Name == "user":
 				name, _, _ := strings.Cut(value, ":")
 				words = append(words, "--user", name)
@@ -369,6 +398,8 @@ func (u *undoCommand) finishCommand() string {
 	})
 	return shell.Join(append(words, "--yes")...)
 }
+
+func formatUndoTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.999 MST") }
 
 func countKeys(n int64) string {
 	if n == 1 {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -25,7 +26,41 @@ import (
 
 const interruptGrace = 3 * time.Second
 
-var errBeyondHistory = errors.New("the cluster's history does not reach back to that point in time")
+var (
+	errBeyondHistory = errors.New("the cluster's history does not reach back to that point in time")
+	errCoarseHistory = errors.New("the keys changed so close to that time that the cluster's history cannot tell their state")
+)
+
+// historyError says why the history cannot be used.
+func (u *undoCommand) historyError() error {
+	if u.point.Between != nil {
+		return errCoarseHistory
+	}
+	return errBeyondHistory
+}
+
+// offerRevisions adds the nearest states that the history knows to an error of the backups. They are a
+// remedy that needs no backups.
+func (u *undoCommand) offerRevisions(err error) error {
+	between := u.point.Between
+	if between == nil || u.selection.history != "" {
+		return err
+	}
+
+	choices := []string{"select a state from the history:"}
+	for _, m := range []admintypes.UndoMoment{between.Before, between.After} {
+		choice := fmt.Sprint("  - --at ", m.Revision)
+		if !m.Time.IsZero() {
+			choice += " for the state at " + formatUndoTime(m.Time)
+		}
+		choices = append(choices, choice)
+	}
+	hint := strings.Join(choices, "\n")
+	if other := cmdutil.HintOf(err); other != "" {
+		hint = other + "\nor " + hint
+	}
+	return cmdutil.WithHint(errors.New(err.Error()), hint) // The hint of a wrapped fault would prevail.
+}
 
 // withBackups loads the target from the backups, and calls f while job.Then reads that state.
 func (u *undoCommand) withBackups(ctx context.Context, f func() error) (err error) {
@@ -33,7 +68,7 @@ func (u *undoCommand) withBackups(ctx context.Context, f func() error) (err erro
 	defer p.End()
 	from, err := u.findBackups(ctx, p)
 	if err != nil {
-		return err
+		return u.offerRevisions(err)
 	}
 	dir, err := os.MkdirTemp("", "holdfast-undo-")
 	if err != nil {
@@ -56,7 +91,7 @@ func (u *undoCommand) withBackups(ctx context.Context, f func() error) (err erro
 	m, err := from.Open(ctx, e)
 	close(loaded)
 	if err != nil {
-		return err
+		return u.offerRevisions(err)
 	}
 	defer func() { err = errors.Join(err, m.Close()) }()
 	p.End()
@@ -65,8 +100,8 @@ func (u *undoCommand) withBackups(ctx context.Context, f func() error) (err erro
 		space = mvcc.SpaceConsulKV
 	}
 	u.report.Source, u.report.Revision, u.report.Time = "backups", m.Space(space).Revision(), u.target.Time.UTC()
-	u.job.Then = func(_ context.Context, prefix, after []byte) (admintypes.UndoPage, error) {
-		return core.ReadUndoPage(m, e, space, admintypes.UndoRead{Prefix: prefix, After: after})
+	u.job.Then = func(_ context.Context, scope admintypes.UndoScope, after []byte) (admintypes.UndoPage, error) {
+		return core.ReadUndoPage(m, e, space, admintypes.UndoRead{UndoScope: scope, After: after})
 	}
 	return f()
 }
@@ -89,7 +124,7 @@ func (u *undoCommand) findBackups(ctx context.Context, p *cmdutil.Progress) (_ *
 		return nil, err
 	}
 	if o.History == nil {
-		p.Note(fmt.Sprintf("The history does not have %s; reading the backups in %s.", describePointInTime(u.target, cmdutil.Now()), cmdutil.Printable(o.From)))
+		p.Note(fmt.Sprintf("The history cannot tell the state at %s; reading the backups in %s.", describePointInTime(u.target, cmdutil.Now()), cmdutil.Printable(o.From)))
 	}
 	from, err := restore.Find(ctx, o)
 	if err != nil {
@@ -108,7 +143,10 @@ func (u *undoCommand) destination(ctx context.Context) (string, error) {
 	}
 	status, err := api.BackupStatus.Call(ctx, u.members, api.None{})
 	if err != nil {
-		return "", cmdutil.WithHint(fmt.Errorf("%w, and the backup schedule cannot be read: %v", errBeyondHistory, err), "pass the backup destination to --from")
+		return "", cmdutil.WithHint(fmt.Errorf("%w, and the backup schedule cannot be read: %v", u.historyError(), err), "pass the backup destination to --from")
+	}
+	if status.Schedule == nil && u.point.Between != nil {
+		return "", fmt.Errorf("%w, and there is no backup schedule", errCoarseHistory)
 	}
 	if status.Schedule == nil {
 		return "", cmdutil.WithHint(fmt.Errorf("%w, and there is no backup schedule", errBeyondHistory),
@@ -118,7 +156,7 @@ func (u *undoCommand) destination(ctx context.Context) (string, error) {
 	to := status.Schedule.To
 	if !blobstore.IsURL(to) {
 		if _, err := blobstore.Stat(ctx, to); err != nil {
-			return "", cmdutil.WithHint(fmt.Errorf("%w, and this host cannot read the backups: %v", errBeyondHistory, err),
+			return "", cmdutil.WithHint(fmt.Errorf("%w, and this host cannot read the backups: %v", u.historyError(), err),
 				"run the command on a member's host as a user who may read them, or pass their location to --from")
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/backup/undo"
 )
 
 func TestScratchEngineWritesNeitherPlaintextNorItsKey(t *testing.T) {
@@ -45,15 +46,16 @@ func TestInterruptedUndoPrintsTheCommandThatFinishes(t *testing.T) {
 	t.Parallel()
 	u := undoCommand{cmd: NewUndo(), report: undoReport{Revision: 7, Written: &admintypes.UndoResult{Restored: 2}}}
 	u.job.Since = 9
+	u.job.Selectors = []undo.Selector{{Key: "a b,c"}, {Key: "z", Exact: true}, {Key: "a/"}}
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
 	u.cmd.SetContext(ctx)
-	if err := u.cmd.ParseFlags([]string{"--at", "10m ago", "--prefix", "a b,c", "--prefix", "", "--revert-changed", "--user", "root:secret", "--cert", "c.pem"}); err != nil {
+	if err := u.cmd.ParseFlags([]string{"--at", "10m ago", "--prefix", "a b,c", "--exact-key", "z", "--prefix", "a/", "--dry-run", "--revert-changed", "--user", "root:secret", "--cert", "c.pem"}); err != nil {
 		t.Fatal(err)
 	}
 	var out strings.Builder
 	err := u.printWritten(&out, ctx.Err())
-	want := "holdfast undo --at 7 --keep-after 9 --client-cert c.pem --prefix 'a b,c' --prefix '' --revert-changed --user root --yes\n"
+	want := "holdfast undo --at 7 --keep-after 9 --prefix 'a b,c' --exact-key z --prefix a/ --client-cert c.pem --revert-changed --user root --yes\n"
 	if err == nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got %q and the error %v, want an error and the command %q", out.String(), err, want)
 	}

@@ -30,7 +30,7 @@ func acceptsEmpty(cmd *cobra.Command, name string) bool {
 	case "etcd-ro", "etcd-rw", "consul-kv-ro", "consul-kv-rw":
 		return true // The command refuses it, and names the flag for all keys.
 	case "prefix":
-		return cmd.Name() == "undo" || cmd.Name() == "top" // It selects all keys.
+		return cmd.Name() == "undo" || cmd.Name() == "top" // undo refuses it with a hint, and top only reads.
 	}
 	return false
 }

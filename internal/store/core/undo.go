@@ -2,10 +2,11 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
-	"time"
+	"sync"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -22,11 +23,15 @@ const (
 
 	maxConsulValue = 512 << 10 // as in Consul's API
 	maxGuardBytes  = 64 << 10  // see guardAllowance
+
+	// undoWriters is the number of transactions that a request has in flight, so that they share log
+	// entries and syncs.
+	undoWriters = 256
 )
 
 var (
-	errFutureTime = fault.New(fault.OutOfRange, "the time is in the future")
-	errUndoWrite  = fault.New(fault.Invalid, "invalid list of changes").
+	errUndoKey   = fault.New(fault.Invalid, "the key is empty").WithHint("send the key as the prefix, or omit exact")
+	errUndoWrite = fault.New(fault.Invalid, "invalid list of changes").
 			WithHint("send at most %d changes, for keys that have the prefix and are in ascending order", admintypes.MaxUndoChanges)
 	errUndoConflict = errors.New("core: a key has changed")
 )
@@ -38,15 +43,43 @@ type Undo struct{ c *Core }
 // UndoOf returns the Undo of c.
 func UndoOf(c *Core) Undo { return Undo{c} }
 
-// read runs f on a state that has every acknowledged write, if who may read all keys with the prefix.
-func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID, prefix []byte, f func(*state.Machine, policy.Principal, storage.Reader) error) error {
+// scopeSpan returns the keys that a scope selects.
+func scopeSpan(scope admintypes.UndoScope) storage.Span {
+	if scope.Exact {
+		return storage.KeySpan(scope.Prefix)
+	}
+	return state.PrefixSpan(string(scope.Prefix))
+}
+
+// authorizeScope returns a fault unless who may read the history of all keys in a scope.
+func authorizeScope(m *state.Machine, who policy.Principal, space mvcc.SpaceID, scope admintypes.UndoScope) error {
+	if !scope.Exact {
+		return m.AuthorizePrefix(who, space, string(scope.Prefix))
+	}
+	if space != mvcc.SpaceConsulKV {
+		return m.AuthorizeRead(who, space, scopeSpan(scope))
+	}
+
+	// Consul shows no earlier values, so key:read must not suffice for one entry either.
+	key := policy.Resource{Space: policy.Key, Name: string(scope.Prefix)}
+	if err := m.AuthorizeResource(who, policy.Read, key); err != nil || who.ACL() == policy.ACLOff {
+		return err
+	}
+	return m.AuthorizeResource(who, policy.List, key)
+}
+
+// read runs f on a state that has every acknowledged write, if who may read all keys in the scope.
+func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID, scope admintypes.UndoScope, f func(*state.Machine, policy.Principal, storage.Reader) error) error {
+	if scope.Exact && len(scope.Prefix) == 0 {
+		return errUndoKey
+	}
 	if err := u.c.checkRead(ctx, false); err != nil {
 		return err
 	}
 	err := u.c.resolveRead(ctx, &who, false)
 	if err == nil {
 		err = scan(u.c.base, ctx, who, func(m *state.Machine, who policy.Principal, work *turns.Work) error {
-			if err := m.AuthorizePrefix(who, space, string(prefix)); err != nil {
+			if err := authorizeScope(m, who, space, scope); err != nil {
 				return err
 			}
 			return f(m, who, storage.Metered(m.Engine(), work))
@@ -58,51 +91,21 @@ func (u Undo) read(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 	return err
 }
 
-// Locate finds a time or a revision in the history of a space.
-func (u Undo) Locate(ctx context.Context, who policy.Principal, space mvcc.SpaceID, t admintypes.UndoTarget) (p admintypes.UndoPoint, err error) {
-	err = u.read(ctx, who, space, t.Prefix, func(m *state.Machine, _ policy.Principal, _ storage.Reader) (err error) {
-		p = admintypes.UndoPoint{Cluster: admintypes.HexID(m.ClusterID()), Keyspace: space.Name(), Revision: t.Revision, Current: m.Space(space).Revision()}
-		switch now := u.c.clock(); {
-		case t.Revision > p.Current:
-			return mvcc.ErrFutureRevision.WithHint("the keyspace %s is at revision %d", p.Keyspace, p.Current)
-		case t.Time.After(now.Add(time.Second)):
-			return errFutureTime.WithHint("the member's time is %s", now.UTC().Format(time.RFC3339))
-		case t.Revision <= 0:
-			p.Revision, p.Time, err = revisionAt(m, space, t.Time)
-			p.Current = max(p.Current, p.Revision)
-		}
-		if p.Revision < max(1, m.Space(space).CompactRevision()) {
-			p.Revision, p.Time = 0, time.Time{}
-		}
-		return err
-	})
-	return p, err
-}
-
-func revisionAt(m *state.Machine, space mvcc.SpaceID, t time.Time) (int64, time.Time, error) {
-	s, err := m.NewSnapshot()
-	if err != nil {
-		return 0, time.Time{}, err
-	}
-	revision, known, err := s.RevisionAt(space, t.UnixMilli())
-	return revision, time.UnixMilli(known).UTC(), errors.Join(err, s.Close())
-}
-
 // Read returns a page of the keys with a prefix.
 func (u Undo) Read(ctx context.Context, who policy.Principal, space mvcc.SpaceID, q admintypes.UndoRead) (page admintypes.UndoPage, err error) {
-	err = u.read(ctx, who, space, q.Prefix, func(m *state.Machine, _ policy.Principal, from storage.Reader) (err error) {
+	err = u.read(ctx, who, space, q.UndoScope, func(m *state.Machine, _ policy.Principal, from storage.Reader) (err error) {
 		page, err = ReadUndoPage(m, from, space, q)
 		return err
 	})
 	if err == nil { // the caller chooses After, so every page is audited
-		u.c.noteRead(who, space, state.PrefixSpan(string(q.Prefix)))
+		u.c.noteRead(who, space, scopeSpan(q.UndoScope))
 	}
 	return page, err
 }
 
 // ReadUndoPage is Undo.Read without a permission check, for a state that was loaded from a backup.
 func ReadUndoPage(m *state.Machine, from storage.Reader, space mvcc.SpaceID, q admintypes.UndoRead) (out admintypes.UndoPage, err error) {
-	span := state.PrefixSpan(string(q.Prefix))
+	span := scopeSpan(q.UndoScope)
 	if bytes.Compare(q.After, span.Start) >= 0 {
 		span = spanAfter(span, q.After)
 	}
@@ -118,17 +121,19 @@ func ReadUndoPage(m *state.Machine, from storage.Reader, space mvcc.SpaceID, q a
 	}
 	out = admintypes.UndoPage{Keys: make([]admintypes.UndoKey, len(page.KVs)), More: page.More}
 	for i, kv := range page.KVs {
-		key := admintypes.UndoKey{Key: kv.Key, Value: kv.Value, Modified: kv.ModRevision, Leased: kv.Lease != 0}
-		if space == mvcc.SpaceConsulKV {
-			pair, err := catalog.StoredPair(&kv)
-			if err != nil {
-				return admintypes.UndoPage{}, err
-			}
-			key.Value, key.Flags, key.Leased = pair.Value, pair.Flags, pair.Session != ""
+		if out.Keys[i], err = undoKeyOf(space, &kv); err != nil {
+			return admintypes.UndoPage{}, err
 		}
-		out.Keys[i] = key
 	}
 	return out, nil
+}
+
+func undoKeyOf(space mvcc.SpaceID, kv *mvcc.KV) (admintypes.UndoKey, error) {
+	if space != mvcc.SpaceConsulKV {
+		return admintypes.UndoKey{Key: kv.Key, Value: kv.Value, Modified: kv.ModRevision, Leased: kv.Lease != 0}, nil
+	}
+	pair, err := catalog.StoredPair(kv)
+	return admintypes.UndoKey{Key: kv.Key, Value: pair.Value, Flags: pair.Flags, Modified: kv.ModRevision, Leased: pair.Session != ""}, err
 }
 
 // Write applies each change whose key no other write has changed. After an error, some of the changes
@@ -136,23 +141,31 @@ func ReadUndoPage(m *state.Machine, from storage.Reader, space mvcc.SpaceID, q a
 func (u Undo) Write(ctx context.Context, who policy.Principal, space mvcc.SpaceID, w admintypes.UndoWrite) (r admintypes.UndoResult, err error) {
 	var previous []byte
 	for i, c := range w.Changes {
-		if i == admintypes.MaxUndoChanges || !bytes.HasPrefix(c.Key, w.Prefix) || bytes.Compare(c.Key, previous) <= 0 {
+		inScope := bytes.HasPrefix(c.Key, w.Prefix) && (!w.Exact || len(c.Key) == len(w.Prefix))
+		if i == admintypes.MaxUndoChanges || !inScope || bytes.Compare(c.Key, previous) <= 0 {
 			return r, errUndoWrite
 		}
 		previous = c.Key
 	}
+
 	// A comparison in a transaction cannot see that a key was created and deleted again.
 	var unchanged []admintypes.UndoChange
-	err = u.read(ctx, who, space, w.Prefix, func(m *state.Machine, _ policy.Principal, from storage.Reader) error {
+	err = u.read(ctx, who, space, w.UndoScope, func(m *state.Machine, who policy.Principal, from storage.Reader) error {
 		unchanged = nil
 		for _, c := range w.Changes {
 			last, err := m.Space(space).LastModified(from, storage.KeySpan(c.Key))
 			if err != nil {
 				return err
 			}
-			if last <= w.Since {
-				unchanged = append(unchanged, c)
+			if last > w.Since {
+				continue
 			}
+			if space == mvcc.SpaceEtcd { // One refusal is audited, instead of one for each transaction.
+				if err := m.Authorize(who, undoTxn(c)); err != nil {
+					return err
+				}
+			}
+			unchanged = append(unchanged, c)
 		}
 		return nil
 	})
@@ -160,36 +173,91 @@ func (u Undo) Write(ctx context.Context, who policy.Principal, space mvcc.SpaceI
 		return r, err
 	}
 	r.Conflicts = int64(len(w.Changes) - len(unchanged))
+
+	if space == mvcc.SpaceEtcd {
+		err = u.writeEtcd(ctx, who, unchanged, &r)
+		return r, err
+	}
 	for changes := range slices.Chunk(unchanged, max(1, min(u.c.limits.TxnOps, admintypes.MaxUndoChanges))) {
-		if err := u.apply(ctx, who, space, changes, &r); err != nil {
+		if err := u.writeConsul(ctx, who, changes, &r); err != nil {
 			return r, err
 		}
 	}
 	return r, nil
 }
 
-// apply writes changes in one transaction. If a key has changed or the transaction is too large, apply
-// divides the changes, so that only the key at fault is skipped.
-func (u Undo) apply(ctx context.Context, who policy.Principal, space mvcc.SpaceID, changes []admintypes.UndoChange, r *admintypes.UndoResult) error {
-	commit := u.commitEtcd
-	if space == mvcc.SpaceConsulKV {
-		commit = u.commitConsul
+// writeEtcd writes each change in its own transaction, and so at its own revision. A watch resumes
+// after the revision of its last event, so a client of kube-apiserver would miss the other keys of a
+// shared revision.
+func (u Undo) writeEtcd(ctx context.Context, who policy.Principal, changes []admintypes.UndoChange, r *admintypes.UndoResult) error {
+	// The store's size omits the transactions in flight, so the room is checked for all at once.
+	var cost int64
+	for _, c := range changes {
+		cost += state.Cost(undoTxn(c))
 	}
-	switch err := commit(ctx, who, changes); {
+	if err := u.checkRoom(cost); err != nil {
+		return err
+	}
+
+	// The work of a request belongs to one goroutine, and the writers need no turn.
+	turns.From(ctx).Yield()
+	ctx = turns.With(ctx, nil)
+
+	var (
+		writers sync.WaitGroup
+		mu      sync.Mutex // guards r and failure
+		failure error
+	)
+	slots := make(chan struct{}, undoWriters)
+	for i, c := range changes {
+		slots <- struct{}{}
+		mu.Lock()
+		failed := failure != nil
+		mu.Unlock()
+		if failed {
+			break
+		}
+
+		writers.Go(func() {
+			defer func() { <-slots }()
+			err := u.commitEtcd(ctx, who, c)
+
+			mu.Lock()
+			defer mu.Unlock()
+			failure = cmp.Or(failure, countOutcome(changes[i:i+1], err, r))
+		})
+	}
+	writers.Wait()
+	return failure
+}
+
+// writeConsul writes changes in one transaction. If an entry has changed or the transaction is too
+// large, it divides the changes, so that only the entry at fault is skipped.
+func (u Undo) writeConsul(ctx context.Context, who policy.Principal, changes []admintypes.UndoChange, r *admintypes.UndoResult) error {
+	err := u.commitConsul(ctx, who, changes)
+	divisible := errors.Is(err, errUndoConflict) || errors.Is(err, ErrTooLarge)
+	if !divisible || len(changes) == 1 {
+		return countOutcome(changes, err, r)
+	}
+
+	half := len(changes) / 2
+	if err := u.writeConsul(ctx, who, changes[:half], r); err != nil {
+		return err
+	}
+	return u.writeConsul(ctx, who, changes[half:], r)
+}
+
+// countOutcome adds the outcome of a transaction to r. It returns err if that must end the undo.
+func countOutcome(changes []admintypes.UndoChange, err error, r *admintypes.UndoResult) error {
+	switch {
 	case err == nil:
 		countApplied(changes, r)
-	case !errors.Is(err, errUndoConflict) && !errors.Is(err, ErrTooLarge):
-		return err
-	case len(changes) > 1:
-		half := len(changes) / 2
-		if err := u.apply(ctx, who, space, changes[:half], r); err != nil {
-			return err
-		}
-		return u.apply(ctx, who, space, changes[half:], r)
+	case errors.Is(err, errUndoConflict):
+		r.Conflicts += int64(len(changes))
 	case errors.Is(err, ErrTooLarge):
-		r.TooLarge++
+		r.TooLarge += int64(len(changes))
 	default:
-		r.Conflicts++
+		return err
 	}
 	return nil
 }
@@ -207,23 +275,26 @@ func countApplied(changes []admintypes.UndoChange, r *admintypes.UndoResult) {
 	}
 }
 
-func (u Undo) commitEtcd(ctx context.Context, who policy.Principal, changes []admintypes.UndoChange) error {
-	t := &state.Txn{Space: mvcc.SpaceEtcd}
-	for _, c := range changes {
-		span := storage.KeySpan(c.Key)
-		op := state.Op{Put: &state.Put{Space: t.Space, Key: c.Key, Value: c.Value}}
-		if c.Delete {
-			op = state.Op{Delete: &state.Delete{Space: t.Space, Span: span}}
-		}
-		t.Compare = append(t.Compare, state.Compare{Span: span, Target: state.CompareMod, Number: c.Modified})
-		t.Success = append(t.Success, op)
+// undoTxn returns the transaction that makes a change to an etcd key.
+func undoTxn(c admintypes.UndoChange) *state.Txn {
+	span := storage.KeySpan(c.Key)
+	op := state.Op{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: c.Key, Value: c.Value}}
+	if c.Delete {
+		op = state.Op{Delete: &state.Delete{Space: mvcc.SpaceEtcd, Span: span}}
 	}
-	if put := t.Success[0].Put; len(changes) == 1 && put != nil {
+	return &state.Txn{
+		Space:   mvcc.SpaceEtcd,
+		Compare: []state.Compare{{Span: span, Target: state.CompareMod, Number: c.Modified}},
+		Success: []state.Op{op},
+	}
+}
+
+func (u Undo) commitEtcd(ctx context.Context, who policy.Principal, c admintypes.UndoChange) error {
+	t := undoTxn(c)
+	if put := t.Success[0].Put; put != nil {
 		ctx = context.WithValue(ctx, guardKey{}, int64(state.Size(t)-state.Size(put)))
 	}
-	if err := u.checkRoom(state.Cost(t)); err != nil {
-		return err
-	}
+
 	result, err := u.c.Txn(ctx, who, t, false)
 	if err == nil && !result.Succeeded {
 		return errUndoConflict

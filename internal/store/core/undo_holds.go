@@ -80,8 +80,8 @@ func widestCompaction(m *state.Machine, space mvcc.SpaceID, now time.Time) (*sta
 // Held history can fill the store, so a caller that may only read the prefix holds nothing.
 func (u Undo) Hold(ctx context.Context, who policy.Principal, space mvcc.SpaceID, h admintypes.UndoHold) (result admintypes.UndoHeld, err error) {
 	var writes bool
-	err = u.read(ctx, who, space, h.Prefix, func(m *state.Machine, who policy.Principal, _ storage.Reader) error {
-		writes = mayWritePrefix(m, who, space, string(h.Prefix))
+	err = u.read(ctx, who, space, h.UndoScope, func(m *state.Machine, who policy.Principal, _ storage.Reader) error {
+		writes = mayWriteScope(m, who, space, h.UndoScope)
 		return nil
 	})
 	switch {
@@ -110,11 +110,11 @@ func (u Undo) Hold(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 	return admintypes.UndoHeld{Held: true}, nil
 }
 
-func mayWritePrefix(m *state.Machine, who policy.Principal, space mvcc.SpaceID, prefix string) bool {
+func mayWriteScope(m *state.Machine, who policy.Principal, space mvcc.SpaceID, scope admintypes.UndoScope) bool {
 	if space == mvcc.SpaceConsulKV {
-		return m.AuthorizeResource(who, policy.Write, policy.Resource{Space: policy.Key, Name: prefix, Prefix: true}) == nil
+		return m.AuthorizeResource(who, policy.Write, policy.Resource{Space: policy.Key, Name: string(scope.Prefix), Prefix: !scope.Exact}) == nil
 	}
-	return m.Authorize(who, &state.Delete{Space: space, Span: state.PrefixSpan(prefix)}) == nil
+	return m.Authorize(who, &state.Delete{Space: space, Span: scopeSpan(scope)}) == nil
 }
 
 // storeHold replaces the hold with the ID of h, or removes it if h has no revision. It returns false if

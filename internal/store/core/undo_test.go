@@ -60,6 +60,57 @@ func TestUndoNeedsThePermissionsOfItsKeys(t *testing.T) {
 	want(t, err, errUndoWrite)
 }
 
+func TestUndoOfOneKeyNeedsAndReachesOnlyThatKey(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.put("shop", "mine")
+	m.put("shop2", "foreign")
+	reader := m.tokenWith("t", prefixRule(policy.Key, "shop", policy.AllowRead))
+	m.auth(map[string]storage.Span{"alice": storage.KeySpan([]byte("shop"))})
+	alice := m.login("alice", "pw-alice")
+	u := UndoOf(m.Core)
+	exact := func(key string) admintypes.UndoScope { return admintypes.UndoScope{Prefix: []byte(key), Exact: true} }
+
+	_, err := u.Read(m.ctx, alice, mvcc.SpaceEtcd, admintypes.UndoRead{UndoScope: exact("shop2")})
+	want(t, err, state.ErrPermissionDenied)
+	_, err = u.Read(m.ctx, reader, mvcc.SpaceConsulKV, admintypes.UndoRead{UndoScope: exact("shop")})
+	want(t, err, state.ErrPermissionDenied)
+	_, err = u.Read(m.ctx, alice, mvcc.SpaceEtcd, admintypes.UndoRead{UndoScope: exact("")})
+	want(t, err, errUndoKey)
+	_, err = u.Write(m.ctx, alice, mvcc.SpaceEtcd, admintypes.UndoWrite{UndoScope: exact("shop"), Changes: []admintypes.UndoChange{{Key: []byte("shop2")}}})
+	want(t, err, errUndoWrite)
+
+	for after, keys := range map[string]int{"": 1, "shop": 0, "shop1": 0} {
+		page, err := u.Read(m.ctx, alice, mvcc.SpaceEtcd, admintypes.UndoRead{UndoScope: exact("shop"), After: []byte(after)})
+		if err != nil || len(page.Keys) != keys {
+			t.Errorf("after %q: got %d keys (%v), want %d", after, len(page.Keys), err, keys)
+		}
+	}
+}
+
+func TestUndoGivesEachEtcdKeyItsOwnRevision(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	w := admintypes.UndoWrite{UndoScope: undoScope("k")}
+	for i := range admintypes.MaxUndoChanges {
+		change := admintypes.UndoChange{Key: fmt.Appendf(nil, "k%03d", i), Value: []byte("earlier")}
+		if i < 20 { // half of these are reverted, and half are deleted
+			w.Since = m.put(string(change.Key), "later")
+			change.Modified = w.Since
+			change.Delete = i%2 == 0
+		}
+		w.Changes = append(w.Changes, change)
+	}
+
+	got, err := UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, w)
+	if expected := (admintypes.UndoResult{Restored: 492, Reverted: 10, Deleted: 10}); err != nil || got != expected {
+		t.Fatalf("got %+v (%v), want %+v", got, err, expected)
+	}
+	if revisions := m.put("next", "") - 1 - w.Since; revisions != admintypes.MaxUndoChanges {
+		t.Errorf("%d changes took %d revisions, want one each", len(w.Changes), revisions)
+	}
+}
+
 func TestUndoSkipsOnlyTheKeysThatHaveChanged(t *testing.T) {
 	t.Parallel()
 	for _, space := range []mvcc.SpaceID{mvcc.SpaceEtcd, mvcc.SpaceConsulKV} {
@@ -112,6 +163,14 @@ func TestUndoDoesNotFillTheStore(t *testing.T) {
 	t.Parallel()
 	m := start(t, func(o *Options) { o.Limits.QuotaBytes = 100_000 })
 	_, err := UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, admintypes.UndoWrite{Changes: []admintypes.UndoChange{{Key: []byte("a"), Value: make([]byte, 200_000)}}})
+	want(t, err, state.ErrNoSpace)
+
+	// Each of these changes fits, but they would be in flight together.
+	var w admintypes.UndoWrite
+	for i := range 100 {
+		w.Changes = append(w.Changes, admintypes.UndoChange{Key: fmt.Appendf(nil, "k%03d", i), Value: make([]byte, 2000)})
+	}
+	_, err = UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, w)
 	want(t, err, state.ErrNoSpace)
 	must(t, m.tryPut("neighbor", 1000))
 }

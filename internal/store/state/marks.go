@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -44,6 +45,13 @@ func (k mark) encode() []byte {
 		b = binary.AppendVarint(b, v)
 	}
 	return b
+}
+
+func (k mark) revision(space mvcc.SpaceID) int64 {
+	if space == mvcc.SpaceConsulKV {
+		return k.consul
+	}
+	return k.etcd
 }
 
 // compare orders marks as the log does, also if a clock was turned back between them.
@@ -117,30 +125,45 @@ func (a *application) revision(id mvcc.SpaceID) int64 {
 	return a.m.spaces[id].Revision()
 }
 
-// RevisionAt returns the revision that SpaceEtcd or SpaceConsulKV had at a time in Unix milliseconds.
-// It rounds down: the space had that revision at known, which is not later than time. The revision is
-// 0 if the marks do not reach back to time, and it may have been compacted.
-func (s *Snapshot) RevisionAt(space mvcc.SpaceID, time int64) (revision, known int64, err error) {
+// A Moment states that a keyspace had a revision at a time in Unix milliseconds.
+type Moment struct{ Revision, Time int64 }
+
+// RevisionsAround returns the nearest moments before and after a time in Unix milliseconds at which the
+// marks know the revision of SpaceEtcd or SpaceConsulKV. At that time, the space had one of the two
+// revisions or a revision in between. They may have been compacted.
+//
+// Both moments are zero if the marks do not reach back to time. after.Time is 0 if it is unknown.
+func (s *Snapshot) RevisionsAround(space mvcc.SpaceID, time int64) (before, after Moment, err error) {
 	marks, err := s.marks()
+	if err != nil {
+		return Moment{}, Moment{}, err
+	}
+
 	var best mark
 	for _, k := range marks {
 		if k.from <= time && k.compare(best) > 0 {
 			best = k
 		}
 	}
-	known = min(time, max(best.from, best.until-1))
-	if err != nil || best == (mark{}) || time-known > markHour { // a mark that outlasted its ring says nothing about time
-		return 0, 0, err
+	before = Moment{best.revision(space), min(time, max(best.from, best.until-1))}
+	if best == (mark{}) || time-before.Time > markHour { // a mark that outlasted its ring says nothing about time
+		return Moment{}, Moment{}, nil
 	}
-	for _, k := range marks {
-		if k.from < best.until && k.compare(best) > 0 { // until came from a clock that was ahead
-			known = best.from
-		}
+
+	later := slices.DeleteFunc(marks, func(k mark) bool { return k.compare(best) <= 0 })
+	if slices.ContainsFunc(later, func(k mark) bool { return k.from < best.until }) {
+		before.Time = best.from // until came from a clock that was ahead
 	}
-	if space == mvcc.SpaceConsulKV {
-		return best.consul, known, nil
+	if before.Time == time || len(later) == 0 {
+		return before, before, nil
 	}
-	return best.etcd, known, nil
+
+	next := slices.MinFunc(later, mark.compare)
+	after.Revision = next.revision(space)
+	if next.from != math.MaxInt64 {
+		after.Time = next.from
+	}
+	return before, after, nil
 }
 
 // marks returns the stored marks, and one mark for the time since the latest entry.

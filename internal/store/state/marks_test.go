@@ -2,6 +2,7 @@ package state
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -26,27 +27,29 @@ func (b *bench) putAt(time int64) Entry {
 	return b.encode(Call{Who: policy.NewSystem("test"), Request: &Put{Space: mvcc.SpaceEtcd, Key: []byte("k")}})
 }
 
-func (b *bench) revisionAt(time int64) (revision, known int64) {
+func (b *bench) revisionsAround(time int64) (before, after Moment) {
 	b.t.Helper()
 	s, err := b.machine.NewSnapshot()
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	defer s.Close()
-	if revision, known, err = s.RevisionAt(mvcc.SpaceEtcd, time); err != nil {
+
+	before, after, err = s.RevisionsAround(mvcc.SpaceEtcd, time)
+	if err != nil {
 		b.t.Fatal(err)
 	}
-	return revision, known
+	return before, after
 }
 
 func (b *bench) wantRevisionAt(time, revision, known int64) {
 	b.t.Helper()
-	if got, at := b.revisionAt(time); got != revision || at != known {
-		b.t.Errorf("RevisionAt(%d) = revision %d at %d, want revision %d at %d", time, got, at, revision, known)
+	if got, _ := b.revisionsAround(time); got != (Moment{revision, known}) {
+		b.t.Errorf("before %d: got %+v, want revision %d at %d", time, got, revision, known)
 	}
 }
 
-func TestMarksRoundDownAndDoNotDependOnBatching(t *testing.T) {
+func TestMarksEncloseATimeAndDoNotDependOnBatching(t *testing.T) {
 	t.Parallel()
 	b, other := newMarkingBench(t), newMarkingBench(t)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -70,21 +73,24 @@ func TestMarksRoundDownAndDoNotDependOnBatching(t *testing.T) {
 	if b.hash() != other.hash() {
 		t.Error("the states differ, want the same marks however the entries are grouped")
 	}
+	revisionAt := func(time int64) int64 {
+		entries, _ := slices.BinarySearch(times, time+1)
+		return int64(1 + entries)
+	}
 	for range 200 {
 		time := times[random.IntN(len(times))] + random.Int64N(2000)
-		revision, known := b.revisionAt(time)
-		want := int64(1)
-		for int(want) <= len(times) && times[want-1] <= known {
-			want++
-		}
+		before, after := b.revisionsAround(time)
 		precision := int64(markHour)
 		if age := now - time; age <= markHour {
 			precision = markSecond
 		} else if age < 47*markHour {
 			precision = markMinute
 		}
-		if revision != want || known > time || time-known > precision {
-			t.Fatalf("RevisionAt(%d) = revision %d at %d, want revision %d, at most %d ms earlier", time, revision, known, want, precision)
+		if before.Time > time || after.Time < time || after.Time-before.Time > precision {
+			t.Fatalf("around %d: got %+v and %+v, want moments that enclose it within %d ms", time, before, after, precision)
+		}
+		if before.Revision != revisionAt(before.Time) || after.Revision != revisionAt(after.Time) {
+			t.Fatalf("around %d: got %+v and %+v, want the revisions %d and %d", time, before, after, revisionAt(before.Time), revisionAt(after.Time))
 		}
 	}
 	b.wantRevisionAt(markEpoch-1, 0, 0) // before the feature level
@@ -97,6 +103,9 @@ func TestMarksContinueAfterAClockWasAhead(t *testing.T) {
 	const start = markEpoch + markMinute
 	b.apply(b.putAt(start), b.putAt(start+1000*markHour+5000), b.putAt(start+10_000), b.putAt(start+20_000))
 	b.wantRevisionAt(start+5000, 2, start) // the time of revision 3 is unknown
+	if _, after := b.revisionsAround(start + 5000); after.Revision < 3 {
+		t.Errorf("got %+v as the later moment, want it to include revision 3", after)
+	}
 	b.wantRevisionAt(start+15_000, 4, start+15_000)
 	b.wantRevisionAt(start+25_000, 5, start+25_000)
 }
