@@ -47,7 +47,7 @@ func TestUndoBringsBackANamespace(t *testing.T) {
 			p.store.Retry("backup", "verify", p.Path("backups"), "--code-file", p.Path("code"), "--at", before)
 		}
 		out := p.Must("undo", "--at", before, "--yes", "--code-file", p.Path("code"),
-			"--prefix", "/registry/namespaces/shop", "--prefix", "/registry/secrets/shop/", "--prefix", "/registry/configmaps/shop/")
+			"--exact-key", "/registry/namespaces/shop", "--prefix", "/registry/secrets/shop/", "--prefix", "/registry/configmaps/shop/")
 		if !strings.Contains(out, "from the "+source) || !strings.Contains(out, "Brought back 3 keys") {
 			t.Fatalf("want 3 keys from the %s, got:\n%s", source, out)
 		}
