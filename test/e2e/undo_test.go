@@ -213,7 +213,18 @@ func TestUndoWritesOnlyWhatIsSelected(t *testing.T) {
 	wantKeys(t, c, map[string]string{"shop/a": "earlier", "shop2": "earlier"})
 }
 
-// The value exists for so short a time that the history usually has no time mark for it.
+// deleteBriefValue gives a key the values "old" and "new", and deletes it. It returns a time at which the
+// key was "new", for which the history has no time mark unless the machine is very slow.
+func deleteBriefValue(t *testing.T, c *clustertest.Cluster, key string) string {
+	c.Put(key, "old")
+	nextSecond(c)
+	c.Put(key, "new")
+	at := time.Now()
+	testkit.Until(t, "the millisecond has ended", func() bool { return time.Since(at) > time.Millisecond })
+	deleteKey(t, c, key)
+	return at.Format(time.RFC3339Nano)
+}
+
 func TestUndoWritesTheValueOfThatTimeOrFails(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []clustertest.Mode{clustertest.Server, clustertest.Consul} {
@@ -221,21 +232,31 @@ func TestUndoWritesTheValueOfThatTimeOrFails(t *testing.T) {
 			t.Parallel()
 			c := clustertest.Start(t, mode, 1)
 			c.Settle()
-			c.Put("shop/price", "old")
-			nextSecond(c)
-			c.Put("shop/price", "new")
-			at := time.Now()
-			testkit.Until(t, "the millisecond has ended", func() bool { return time.Since(at) > time.Millisecond })
-			c.Put("other", "")
-			deleteKey(t, c, "shop/price")
+			at := deleteBriefValue(t, c, "shop/price")
 
-			out, err := c.Run(undoCommand(c, "--prefix", "shop/", "--at", at.Format(time.RFC3339Nano), "--yes")...)
+			out, err := c.Run(undoCommand(c, "--prefix", "shop/", "--at", at, "--yes")...)
 			if err == nil {
 				wantKeys(t, c, map[string]string{"shop/price": "new"})
 				return
 			}
-			wantPhrases(t, out+err.Error(), "cannot tell their state", "select a state from the history")
+			wantPhrases(t, out, "cannot tell their state", "select a state from the history")
 			wantKeys(t, c, map[string]string{"shop/price": ""})
 		})
 	}
+}
+
+func TestUndoReadsTheBackupsForATimeBetweenMarks(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	c.Settle()
+	check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
+	check(t, os.Mkdir(c.Path("backups"), 0o700))
+	c.Must("backup", "schedule", c.Path("backups"), "--log-every", "1s")
+	verify := []string{"backup", "verify", c.Path("backups"), "--code-file", c.Path("code")}
+	c.Members[0].Retry(verify...)
+	at := deleteBriefValue(t, c, "shop/price")
+	c.Members[0].Retry(append(verify, "--at", at)...)
+
+	c.Must("undo", "--prefix", "other/", "--prefix", "shop/", "--at", at, "--yes", "--code-file", c.Path("code"))
+	wantKeys(t, c, map[string]string{"shop/price": "new"})
 }

@@ -47,7 +47,7 @@ func (u *undoCommand) offerRevisions(err error) error {
 		return err
 	}
 
-	choices := []string{"select a state from the history:"}
+	choices := []string{"select a state from the history, with one of these revisions or a revision in between:"}
 	for _, m := range []admintypes.UndoMoment{between.Before, between.After} {
 		choice := fmt.Sprint("  - --at ", m.Revision)
 		if !m.Time.IsZero() {

@@ -2,6 +2,7 @@ package apiserver
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -21,6 +22,8 @@ const (
 	shopPath        = "/api/v1/namespaces/shop"
 	shopAppsPath    = "/apis/apps/v1/namespaces/shop"
 	shopIngresses   = "/apis/networking.k8s.io/v1/namespaces/shop/ingresses"
+
+	nodePortService = `{"metadata":{"name":"web"},"spec":{"type":"NodePort","ports":[{"port":80,"nodePort":30080}]}}`
 
 	// controllerPatience is how long the controllers may take for all objects, at their default rate.
 	controllerPatience = 5 * time.Minute
@@ -67,30 +70,32 @@ func TestUndoBringsBackWorkingDeployments(t *testing.T) {
 		}
 	}
 	check(t, p.reconciled())
-	if out := p.followManual("check the node ports", before); out != "" {
-		t.Errorf("got the duplicate node ports %q, want none", out)
-	}
 }
 
-// TestUndoBringsBackATerminatingNamespace follows the manual while a finalizer delays the deletion.
+// TestUndoBringsBackATerminatingNamespace follows the manual while a finalizer delays the deletion. The
+// namespace has an object of each type that the manual lists.
 func TestUndoBringsBackATerminatingNamespace(t *testing.T) {
 	p := newControlledPlane(t)
 	p.send(http.MethodPost, "/api/v1/namespaces", `{"metadata":{"name":"shop2"}}`)
 	p.send(http.MethodPost, shopPath+"/secrets", `{"metadata":{"name":"db"}}`)
 	p.send(http.MethodPost, shopPath+"/configmaps", `{"metadata":{"name":"slow","finalizers":["example.com/wait"]}}`)
+	p.createEveryType()
 	before := p.revision()
 
 	p.send(http.MethodDelete, "/api/v1/namespaces/shop2", "")
 	p.send(http.MethodDelete, shopPath, "")
-	p.await("only the finalizer remains", func() error {
+	p.await("the deletion waits for finalizers", func() error {
 		sibling, _ := p.try(http.MethodGet, "/api/v1/namespaces/shop2", "")
-		if text := p.send(http.MethodGet, shopPath, ""); sibling != http.StatusNotFound || !strings.Contains(text, "SomeFinalizersRemain") {
+		text := p.send(http.MethodGet, shopPath, "")
+		if sibling != http.StatusNotFound || !strings.Contains(text, "SomeFinalizersRemain") {
 			return fmt.Errorf("got the status %d for shop2, and %s", sibling, text)
 		}
 		return nil
 	})
 	p.followManual("undo the namespace", before)
-	p.followManual("undo the objects", before)
+	if out := p.followManual("undo the objects", before); strings.Contains(out, "No key matches") {
+		t.Errorf("want an object below each prefix of the manual, got:\n%s", out)
+	}
 
 	for _, path := range []string{"", "/secrets/db", "/configmaps/slow"} {
 		if text := p.send(http.MethodGet, shopPath+path, ""); strings.Contains(text, "deletionTimestamp") {
@@ -100,6 +105,52 @@ func TestUndoBringsBackATerminatingNamespace(t *testing.T) {
 	if status, _ := p.try(http.MethodGet, "/api/v1/namespaces/shop2", ""); status != http.StatusNotFound {
 		t.Errorf("got the status %d for shop2, want it to stay deleted", status)
 	}
+
+	t.Run("node ports", func(t *testing.T) {
+		testkit.Needs(t, "kubectl")
+		want := ""
+		if status, _ := p.try(http.MethodPost, "/api/v1/namespaces/default/services", nodePortService); status == http.StatusCreated {
+			want = "30080\n" // The API server has not repaired its allocations yet.
+		}
+		if got := p.followManual("check the node ports", before); got != want {
+			t.Errorf("got the duplicate node ports %q, want %q", got, want)
+		}
+	})
+}
+
+// createEveryType creates the objects that neither the caller nor a controller creates.
+func (p controlledPlane) createEveryType() {
+	const (
+		pod      = `"template":{"metadata":{"labels":{"app":"a"}},"spec":{"containers":[{"name":"a","image":"a"}]}}`
+		workload = `"spec":{"selector":{"matchLabels":{"app":"a"}},` + pod + `}`
+		job      = `"spec":{"template":{"spec":{"restartPolicy":"Never","containers":[{"name":"a","image":"a"}]}}}`
+	)
+	for _, o := range []struct{ group, resource, fields string }{
+		{"api/v1", "limitranges", `"spec":{}`},
+		{"api/v1", "resourcequotas", `"spec":{}`},
+		{"api/v1", "persistentvolumeclaims", `"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Gi"}}}`},
+		{"apis/apps/v1", "deployments", workload},
+		{"apis/apps/v1", "daemonsets", workload},
+		{"apis/apps/v1", "statefulsets", workload},
+		{"apis/autoscaling/v1", "horizontalpodautoscalers", `"spec":{"maxReplicas":1,"scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"a"}}`},
+		{"apis/batch/v1", "jobs", job},
+		{"apis/batch/v1", "cronjobs", `"spec":{"schedule":"@yearly","jobTemplate":{` + job + `}}`},
+		{"apis/networking.k8s.io/v1", "networkpolicies", `"spec":{}`},
+		{"apis/networking.k8s.io/v1", "ingresses", `"spec":{"defaultBackend":{"service":{"name":"web","port":{"number":80}}}}`},
+		{"apis/policy/v1", "poddisruptionbudgets", `"spec":{}`},
+		{"apis/rbac.authorization.k8s.io/v1", "roles", `"rules":[]`},
+		{"apis/rbac.authorization.k8s.io/v1", "rolebindings", `"roleRef":{"kind":"Role","name":"a"}`},
+	} {
+		p.send(http.MethodPost, "/"+o.group+"/namespaces/shop/"+o.resource, `{"metadata":{"name":"a"},`+o.fields+`}`)
+	}
+	p.send(http.MethodPost, shopPath+"/services", nodePortService)
+
+	p.await("the controllers have created their objects", func() error {
+		if len(p.list(shopAppsPath+"/replicasets")) == 0 || len(p.list(shopAppsPath+"/controllerrevisions")) == 0 {
+			return errors.New("a ReplicaSet or a ControllerRevision is missing")
+		}
+		return nil
+	})
 }
 
 // controlledPlane is a control plane with a controller manager and the namespace shop.
@@ -148,7 +199,7 @@ func (p controlledPlane) fillShop() {
 		p.send(http.MethodPost, shopPath+"/configmaps", owned)
 		p.send(http.MethodPost, shopPath+"/secrets", owned)
 	}
-	p.send(http.MethodPost, shopPath+"/services", `{"metadata":{"name":"web"},"spec":{"type":"NodePort","ports":[{"port":80}]}}`)
+	p.send(http.MethodPost, shopPath+"/services", nodePortService)
 	p.send(http.MethodPost, shopIngresses, `{"metadata":{"name":"web"},"spec":{"defaultBackend":{"service":{"name":"web","port":{"number":80}}}}}`)
 }
 
@@ -216,11 +267,11 @@ func (p controlledPlane) reconciled() error {
 // followManual runs the commands below a mark of the manual, and confirms their questions.
 func (p controlledPlane) followManual(mark, at string) string {
 	p.t.Helper()
-	const programs = `set -eo pipefail; holdfast() { "$HOLDFAST" "$@" --yes; }; kubectl() { "$KUBECTL" "$@"; }; `
-	shell := exec.Command("bash", "-c", programs+documented(p.t, "undo.md", mark, `"10m ago"`, at))
+	const prelude = `set -eo pipefail; holdfast() { "$HOLDFAST" "$@" --yes; }; `
+	shell := exec.Command("bash", "-c", prelude+documented(p.t, "undo.md", mark, `"10m ago"`, at))
 	admin := p.Admin.Command()
 	shell.Dir = admin.Dir
-	shell.Env = append(admin.Env, "HOLDFAST="+admin.Path, "KUBECTL="+program(p.t, "kubectl"), "KUBECONFIG="+p.Path("kubeconfig"))
+	shell.Env = append(admin.Env, "HOLDFAST="+admin.Path, "KUBECONFIG="+p.Path("kubeconfig"))
 
 	out, err := testkit.Output(shell)
 	check(p.t, err)
