@@ -67,6 +67,9 @@ type Locator func(context.Context, admintypes.UndoTarget) (admintypes.UndoPoint,
 
 // Locate finds a time, or else a revision, in the cluster's history. The result has a revision only if
 // the history can tell the state of the keys of every selector.
+//
+// The request always has actions. A member of 1.0.0-rc.3, which would round the time and give many keys
+// one revision, therefore refuses it.
 func (j *Job) Locate(ctx context.Context, send Locator, at time.Time, revision int64) (admintypes.UndoPoint, error) {
 	var first admintypes.UndoPoint
 	for i, s := range j.Selectors {

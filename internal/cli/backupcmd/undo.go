@@ -15,10 +15,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/undo"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -183,12 +181,8 @@ func (u *undoCommand) locate(ctx context.Context, at backupplan.Target) (err err
 	}
 	u.job.Keyspace = u.keyspace
 	u.point, err = u.job.Locate(ctx, send, at.Time, at.Revision)
-
-	// 1.0.0-rc.3 would round the time, and give many keys one revision. It rejects the field
-	// "actions" with the reason of any bad request, so only the hint identifies it.
-	lacksField := errors.Is(err, pkitypes.ErrBadRequest) && strings.Contains(fault.From(err).Hint, "unknown field")
-	if lacksField || errors.Is(err, admintypes.ErrNoRoute) {
-		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot undo safely"), "upgrade it, or select an upgraded member with --endpoints")
+	if errors.Is(err, admintypes.ErrNoRoute) {
+		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot undo"), "upgrade it, or select an upgraded member with --endpoints")
 	}
 	u.job.Keyspace = u.point.Keyspace
 	u.report.Keyspace = u.point.Keyspace
