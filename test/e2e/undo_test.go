@@ -181,5 +181,82 @@ resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secre
 	c.Admin.Refused([]string{"undo", "--prefix", "/", "--at", "2d ago", "--code-file", c.Path("code")}, "the oldest backup was taken at")
 	other := clustertest.Start(t, clustertest.Server, 1)
 	other.Admin.Refused([]string{"undo", "--prefix", "/", "--at", "2d ago", "--from", c.Path("backups")}, "backups of these clusters")
-	wantPhrases(t, other.Must("undo", "--prefix", "shop/", "--at", "1"), "--keyspace consul-kv")
+	other.Admin.Refused([]string{"undo", "--prefix", "shop/", "--at", "1"}, "No key matches --prefix shop/", "--keyspace consul-kv")
+}
+
+func TestUndoWritesOnlyWhatIsSelected(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	c.Settle()
+	keys := []string{"shop", "shop/a", "shop2"}
+	for _, key := range keys {
+		c.Put(key, "earlier")
+	}
+	undo := undoCommand(c, "--at", nextSecond(c), "--yes")
+	for _, key := range keys {
+		deleteKey(t, c, key)
+	}
+
+	c.Admin.Refused(append(undo, "--prefix", "shop"), `also matches the name "shop2"`, "--exact-key shop")
+	wantPhrases(t, c.Must(append(undo, "--all-keys", "--dry-run")...), "3 keys deleted", "--all-keys --yes")
+	wantKeys(t, c, map[string]string{"shop": "", "shop/a": "", "shop2": ""})
+
+	var report struct{ Unmatched []string }
+	out := c.Must(append(undo, "--prefix", "shops/", "--exact-key", "shop", "--exact-key", "sho", "-o", "json")...)
+	check(t, json.Unmarshal([]byte(out), &report))
+	if want := []string{"shops/", "sho"}; !slices.Equal(report.Unmatched, want) {
+		t.Errorf("got the unmatched selectors %q, want %q", report.Unmatched, want)
+	}
+	wantKeys(t, c, map[string]string{"shop": "earlier", "shop/a": "", "shop2": ""})
+
+	c.Must(append(undo, "--prefix", "shop", "--partial-names")...)
+	wantKeys(t, c, map[string]string{"shop/a": "earlier", "shop2": "earlier"})
+}
+
+// deleteBriefValue gives a key the values "old" and "new", and deletes it. It returns a time at which the
+// key was "new", for which the history has no time mark unless the machine is very slow.
+func deleteBriefValue(t *testing.T, c *clustertest.Cluster, key string) string {
+	c.Put(key, "old")
+	nextSecond(c)
+	c.Put(key, "new")
+	at := time.Now()
+	testkit.Until(t, "the millisecond has ended", func() bool { return time.Since(at) > time.Millisecond })
+	deleteKey(t, c, key)
+	return at.Format(time.RFC3339Nano)
+}
+
+func TestUndoWritesTheValueOfThatTimeOrFails(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []clustertest.Mode{clustertest.Server, clustertest.Consul} {
+		t.Run(string(mode), func(t *testing.T) {
+			t.Parallel()
+			c := clustertest.Start(t, mode, 1)
+			c.Settle()
+			at := deleteBriefValue(t, c, "shop/price")
+
+			out, err := c.Run(undoCommand(c, "--prefix", "shop/", "--at", at, "--yes")...)
+			if err == nil {
+				wantKeys(t, c, map[string]string{"shop/price": "new"})
+				return
+			}
+			wantPhrases(t, out, "cannot tell their state", "select a state from the history")
+			wantKeys(t, c, map[string]string{"shop/price": ""})
+		})
+	}
+}
+
+func TestUndoReadsTheBackupsForATimeBetweenMarks(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	c.Settle()
+	check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
+	check(t, os.Mkdir(c.Path("backups"), 0o700))
+	c.Must("backup", "schedule", c.Path("backups"), "--log-every", "1s")
+	verify := []string{"backup", "verify", c.Path("backups"), "--code-file", c.Path("code")}
+	c.Members[0].Retry(verify...)
+	at := deleteBriefValue(t, c, "shop/price")
+	c.Members[0].Retry(append(verify, "--at", at)...)
+
+	c.Must("undo", "--prefix", "other/", "--prefix", "shop/", "--at", at, "--yes", "--code-file", c.Path("code"))
+	wantKeys(t, c, map[string]string{"shop/price": "new"})
 }
