@@ -75,8 +75,7 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 	}
 	r.Continues, r.Serializable = true, true // the first read was already audited, and later reads on this member cannot be staler
 	for begun := 1; ; begun++ {
-		l.first = budget.PieceSize(int(encodedSize(page.KVs)))
-		if l.credit = int64(l.first); !l.share.TryGrow(l.credit) { // drop the page while waiting, and read it again afterwards
+		if !l.share.TryGrow(l.expectRange(page, r.Query.Limit)) { // drop the page while waiting, and read it again afterwards
 			page.Release()
 			if err := l.share.Grow(ctx, l.credit); err != nil {
 				l.drop()

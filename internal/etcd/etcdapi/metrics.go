@@ -167,7 +167,7 @@ func (m *metrics) collectBudget(e emitter) {
 	e.gauge("holdfast_answers_bytes", "Memory held by large responses that are being built or have not been read yet, in bytes.", float64(s.Used))
 	e.gauge("holdfast_answers_waiting", "Number of large responses waiting for memory.", float64(s.Waiting))
 	e.counter("holdfast_answers_waited_total", "Total number of times that a large response had to wait for memory.", s.Waited)
-	e.counter("holdfast_answers_cut_total", "Total number of clients disconnected for not reading a response while other responses were waiting for memory.", s.Cut)
+	e.counter("holdfast_answers_cut_total", "Total number of clients disconnected for not reading a response while other responses needed its memory.", s.Cut)
 }
 
 func (m *metrics) collectTurns(e emitter) {
