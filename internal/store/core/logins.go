@@ -87,8 +87,15 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 	if !p.allowed(from, name, l.clock()) {
 		return state.User{}, nil, fault.ErrTooManyRequests
 	}
+
+	user, ok := view.User(name)
+	var hash []byte
+	if ok && !user.NoPassword {
+		hash = user.PasswordHash()
+	}
+
 	work := turns.Begin(l.Callers.of(ctx))
-	if err := p.enter(ctx, work, from); err != nil {
+	if err := p.enter(ctx, work, from, p.costOf(hash)); err != nil {
 		return state.User{}, nil, err
 	}
 	var wasted time.Duration
@@ -98,11 +105,7 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 	if !p.allowed(from, name, l.clock()) {
 		return state.User{}, nil, fault.ErrTooManyRequests
 	}
-	user, ok := view.User(name)
-	var hash []byte
-	if ok && !user.NoPassword {
-		hash = user.PasswordHash()
-	}
+
 	start := l.clock()
 	good := p.matches(hash, password)
 	if !good {

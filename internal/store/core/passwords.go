@@ -38,6 +38,8 @@ type passwords struct {
 	failures map[failureKey]failure
 	waiting  map[loginSource]int // logins that wait for a turn
 	waiters  int                 // sum of waiting
+
+	hashTimes [bcrypt.MaxCost + 1]hashTime // by cost
 }
 
 // failureKey identifies a client, one of its connections, or its attempts for one user. Failures are
@@ -83,7 +85,20 @@ func (p *passwords) hash(ctx context.Context, work *turns.Work, password string)
 // matches compares a password with its hash. A nil hash takes the same time and never matches. The
 // caller must have a turn.
 func (p *passwords) matches(hash []byte, password string) bool {
-	return bcrypt.CompareHashAndPassword(p.orDummy(hash), []byte(password)) == nil && len(hash) > 0
+	start := time.Now()
+	err := bcrypt.CompareHashAndPassword(p.orDummy(hash), []byte(password))
+	p.noteHash(p.costOf(hash), start)
+	return err == nil && len(hash) > 0
+}
+
+// costOf returns the bcrypt cost of a comparison with hash. It returns 0 for a malformed hash, which
+// fails at once.
+func (p *passwords) costOf(hash []byte) int {
+	cost, err := bcrypt.Cost(p.orDummy(hash))
+	if err != nil {
+		return 0
+	}
+	return cost
 }
 
 func (p *passwords) orDummy(hash []byte) []byte {

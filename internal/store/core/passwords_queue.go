@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/turns"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -18,6 +19,10 @@ import (
 const (
 	restFactor     = 4
 	waitersPerSlot = 1024 // each waiter holds the memory of a request
+
+	// forecastTime is how long the duration of a hash predicts the next. Without this limit, one hash
+	// that a stall has prolonged would keep all later logins from their turn.
+	forecastTime = time.Second
 
 	cleanLogins   = "\x00logins"
 	failedLogins  = "\x00logins after failures"
@@ -56,21 +61,59 @@ func (s loginSource) userKeys(name string) (all, first failureKey) {
 	return failureKey{client: s.client, user: user}, failureKey{client: s.client, connection: "new", user: user}
 }
 
-// enter waits until a login has a turn as work. The caller must then call leave.
-func (p *passwords) enter(ctx context.Context, work *turns.Work, from loginSource) error {
-	if !p.admit(from, work.Caller.Queue.Slots()) {
+// hashTime is the duration of the latest hash of one bcrypt cost.
+type hashTime struct {
+	took  time.Duration
+	ended time.Time
+}
+
+// enter waits until a login has a turn as work, and enough time for a hash of the given cost. The
+// caller must then call leave.
+func (p *passwords) enter(ctx context.Context, work *turns.Work, from loginSource, cost int) error {
+	queue := work.Caller.Queue
+	if !p.admit(from, queue.Slots()) {
 		return fault.ErrTooManyRequests
 	}
 	defer p.endWait(from)
-	// Concurrent guesses all join the queue before the first of them fails.
-	for placed := p.place(work.Caller.Queue, from); work.Caller != placed; placed = p.place(placed.Queue, from) {
-		work.Yield()
-		work.Caller = placed
+
+	for {
+		work.Caller = p.place(queue, from)
 		if err := work.Take(ctx); err != nil {
 			return err
 		}
+
+		switch {
+		case work.Caller != p.place(queue, from):
+			// Concurrent guesses all join the queue before the first of them fails.
+			work.End()
+		case p.tooLate(ctx, cost):
+			// A hash cannot be interrupted, and would be wasted. An error would only hasten the retry.
+			work.Abandon()
+			wait.For(ctx, forecastTime)
+		default:
+			return nil
+		}
 	}
-	return nil
+}
+
+// tooLate reports whether a hash of the given cost is expected to end after the deadline of ctx.
+func (p *passwords) tooLate(ctx context.Context, cost int) bool {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return false
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	latest := p.hashTimes[cost]
+	return time.Since(latest.ended) < forecastTime && time.Until(deadline) < latest.took
+}
+
+// noteHash records that a hash of the given cost has just ended.
+func (p *passwords) noteHash(cost int, start time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hashTimes[cost] = hashTime{took: time.Since(start), ended: time.Now()}
 }
 
 // leave ends the turn of a login. wasted is the time that was spent on a wrong password.
@@ -86,7 +129,9 @@ func (p *passwords) leave(work *turns.Work, wasted time.Duration) {
 func (p *passwords) place(q *turns.Queue, from loginSource) turns.Caller {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := turns.Caller{Queue: q, Client: cleanLogins, Host: from.client, Connection: from.connectionKey()}
+
+	// More hashes than processors would only prolong each of them, at a high cost beyond its deadline.
+	c := turns.Caller{Queue: q, Client: cleanLogins, Host: from.client, Connection: from.connectionKey(), Limit: q.Slots()}
 	if p.failures[from.connectionKey()].count > 0 {
 		c.Connection = from.clientKey()
 	}

@@ -30,7 +30,7 @@ func withSuspect(t *testing.T) *passwords {
 // enterQueue waits until a login has a turn in q.
 func enterQueue(ctx context.Context, p *passwords, q *turns.Queue, from loginSource) (*turns.Work, error) {
 	work := turns.Begin(turns.Caller{Queue: q})
-	return work, p.enter(ctx, work, from)
+	return work, p.enter(ctx, work, from, p.cost)
 }
 
 func TestCleanLoginsDoNotWaitBehindFailedLogins(t *testing.T) {
