@@ -17,6 +17,7 @@ const (
 	resumeBacklog = "resume-backlog" // each client has missed a change of every key
 	retryLists    = "list"
 	login         = "login"
+	startPrograms = "start-programs" // each client has its own address, and connects, logs in and reads
 	revoke        = "revoke"
 )
 
@@ -56,8 +57,11 @@ func runFleet(ctx context.Context, plan string) error {
 		return err
 	}
 	connect := f.etcdClients
-	if f.Consul {
+	switch {
+	case f.Consul:
 		connect = f.consulClients
+	case f.Command == startPrograms:
+		connect = f.programs
 	}
 	clients, err := connect()
 	if err != nil {
@@ -72,7 +76,7 @@ func (f fleet) run(ctx context.Context, clients []attempt) outcome {
 	switch f.Command {
 	case retryLists:
 		timeout = time.Second
-	case login:
+	case login, startPrograms:
 		spread, timeout, backoff = loginSpread, 5*time.Second, 2*time.Second
 	}
 	begin := time.Now()

@@ -43,8 +43,10 @@ func (b *bench) measureOverload(ctx context.Context, c *cluster, w workload) (s 
 	if w.rival == consul {
 		prepare = prepareConsul
 	}
-	if w.command == login {
+	if w.command == login || w.command == startPrograms {
 		s.HashRate = hashRate(c.t)
+	}
+	if w.command == login {
 		w.length = loginSpread + time.Duration(float64(w.clients)/(s.HashRate*loginShare)*float64(time.Second))
 	}
 	o := prepare(ctx, c, leader, w)

@@ -86,6 +86,9 @@ func prepareEtcd(ctx context.Context, c *cluster, leader *clustertest.Host, w wo
 		}
 	case login:
 		testkit.Check(c.t, enableAuth(ctx, client))
+	case startPrograms:
+		testkit.Check(c.t, enableAuth(ctx, client))
+		testkit.Check(c.t, allowReads(ctx, client))
 	}
 	_, err := c.drain(ctx)
 	testkit.Check(c.t, err)

@@ -15,6 +15,7 @@ func TestOverloadVerdicts(t *testing.T) {
 		{Workload: "busy-lists", Server: etcdMTLS, Answers: 100, Exited: 1},
 		{Workload: "busy-lists", Server: holdfast, Answers: 499, P99: 250, MiB: 513, Elections: 1},
 		{Workload: "busy-logins", Server: holdfast, Answers: 800, Seconds: 100, HashRate: 16},
+		{Workload: "busy-programs", Server: holdfast, Answers: 64, CPUSeconds: 40, HashRate: 16},
 		{Workload: "busy-idle-confined", Server: holdfast, Answers: 1999, CPUSeconds: 1},
 	}}
 	section := r.section()
@@ -29,6 +30,7 @@ func TestOverloadVerdicts(t *testing.T) {
 		"| 100 | 499 | 4.99 |", "| ratio of at least 5 | `busy-lists` | `busy-lists`: **missed** |",
 		"| 800 |  |", "| 800 in every round | `busy-logins` | met |",
 		"| 0.500 |  |", "| at least 0.667 | `busy-logins` | `busy-logins`: **missed** |",
+		"| 0.100 |  |", "| `busy-programs` | `busy-programs`: **missed** |",
 		"### Overload with one CPU and 512 MiB",
 		"| 1,999 |  |", "| 2,000 in every round | `busy-idle` | `busy-idle-confined`: **missed** |",
 		"| 1.50 | `busy-idle` | `busy-idle-confined`: not measured |",
@@ -40,7 +42,7 @@ func TestOverloadVerdicts(t *testing.T) {
 	if strings.Contains(section, "`busy-logins`: elections") {
 		t.Error("the page lists a count that is 0 in every round, want it omitted")
 	}
-	for _, want := range []string{"figure overload: **Missed.**", "elections in `busy-lists`", "a p99 of 250 ms, 513 MiB", "judged: 2\n"} {
+	for _, want := range []string{"figure overload: **Missed.**", "elections in `busy-lists`", "a p99 of 250 ms, 513 MiB", "judged: 3\n"} {
 		if got := r.guarantee(); !strings.Contains(got, want) {
 			t.Errorf("the guarantee is %q, want %q in it", got, want)
 		}
@@ -51,7 +53,7 @@ func TestOverloadVerdicts(t *testing.T) {
 }
 
 func TestWildcardsSelectConfinedWorkloads(t *testing.T) {
-	for rows, want := range map[string]int{"busy-idle": 1, "busy-*": 5, "*busy-*": 8} {
+	for rows, want := range map[string]int{"busy-idle": 1, "busy-*": 6, "*busy-*": 9} {
 		if groups, err := selectGroups(overloadWorkloads(true), rows, false); err != nil || len(groups) != want {
 			t.Errorf("%s selects %d workloads with the error %v, want %d", rows, len(groups), err, want)
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -185,6 +186,10 @@ func overloadWorkloads(confined bool) (groups []group) {
 			description: "800 clients of one user connect within 5 s. Each waits 5 s for its login, and retries within 2 s.",
 			command:     login, clients: 800, rows: guaranteed(target{}, row{"clients that logged in", answers, alwaysAtLeast(800)},
 				row{"logins per second", answerRate, target{}}, row{"logins / hashes of one core", hashShare, atLeast(loginShare)})},
+		{name: "busy-programs", label: "700 programs start on their own addresses", rival: etcdMTLS, members: 1,
+			description: "700 `clientv3` programs, each with its own address, start within 5 s on one member. Each waits 5 s for a handshake, a login and a get, and retries within 2 s. The fleet stops after 40 s. The useful CPU time is one hash for each served client.",
+			command:     startPrograms, clients: 700, length: 40 * time.Second, rows: guaranteed(target{},
+				row{"served clients", answers, target{}}, row{"useful share of CPU time", usefulShare, atLeast(0.5)})},
 		{name: "busy-revoke", label: "60,000 leased keys end under a watch", rival: etcdMTLS,
 			description: "A client revokes three leases with 60,000 values of 64 B in all, under a watch with `prev_kv`.",
 			command:     revoke, clients: 1, keys: 60_000, size: 64, length: limit, rows: common(ratioAtMost(1), ratioAtMost(1), target{}, target{}, target{},
@@ -199,7 +204,8 @@ func overloadWorkloads(confined bool) (groups []group) {
 			description: "2,000 callers read a tree of 3,000 entries of 16 B for 5 s, and give up on each request after 1 s.",
 			command:     retryLists, clients: 2000, keys: 3000, size: 16, length: 5 * time.Second, rows: guaranteed(target{}, row{"answers", answers, target{}})},
 	} {
-		w.measure, w.members, w.overload, w.confined = (*bench).measureOverload, 3, true, confined
+		w.measure, w.overload, w.confined = (*bench).measureOverload, true, confined
+		w.members = cmp.Or(w.members, 3)
 		if confined {
 			w.name, w.label = w.name+confinedSuffix, w.label+" (confined)"
 		}
