@@ -11,6 +11,8 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/api/consultypes"
 )
 
 // Request is a request to the API.
@@ -54,11 +56,26 @@ type Client func(context.Context, Request) (Response, error)
 
 // Do sends one request. Unless the status is 200, it returns a StatusError with the response.
 func (c Client) Do(ctx context.Context, method, path string, query url.Values, body []byte) (Response, error) {
+	if method != http.MethodGet && hasUncleanKey(path) {
+		// Consul and earlier releases would redirect the write to another key.
+		return Response{}, consultypes.ErrUncleanKey
+	}
+
 	r, err := c(ctx, Request{method, path, query, body})
 	if err == nil && r.Status != http.StatusOK {
 		err = &StatusError{r.Status, string(r.Body)}
 	}
 	return r, err
+}
+
+// hasUncleanKey reports whether an escaped path names a key that only a transaction can write.
+func hasUncleanKey(path string) bool {
+	escaped, ok := strings.CutPrefix(path, "/v1/kv/")
+	if !ok {
+		return false
+	}
+	key, err := url.PathUnescape(escaped)
+	return err == nil && !consultypes.CleanKey(key)
 }
 
 // Call is like Do, but also decodes the JSON response into into, unless into is nil.

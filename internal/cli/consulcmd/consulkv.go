@@ -171,6 +171,9 @@ func readDataArg(arg string, in io.Reader) ([]byte, error) {
 }
 
 func (c *consulClient) kvPut(path string, q url.Values, o kvOptions, args []string, std streams) error {
+	if !consultypes.CleanKey(args[0]) { // As in Consul, only get, delete and export drop a leading slash.
+		return consultypes.ErrUncleanKey
+	}
 	if (o.acquire || o.release) && o.session == "" {
 		return errors.New("-acquire and -release require -session")
 	}

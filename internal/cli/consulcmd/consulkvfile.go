@@ -79,6 +79,9 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 		if p.Key == "" {
 			return fmt.Errorf("entry %d has no key; nothing was written", i+1)
 		}
+		if key := prefix + p.Key; !consultypes.CleanKey(key) {
+			return fmt.Errorf("entry %d (%q) is invalid, so nothing was written: %w", i+1, key, consultypes.ErrUncleanKey)
+		}
 		if p.Namespace != "" && p.Namespace != "default" || p.Partition != "" && p.Partition != "default" {
 			return fmt.Errorf("%s is in namespace %q, partition %q, which requires Consul Enterprise; nothing was written", p.Key, p.Namespace, p.Partition)
 		}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulrun"
@@ -107,6 +108,9 @@ func consulLock(args []string, std streams) error {
 		return std.fail("Number for 'monitor-retry' must be >= 0")
 	}
 	o.Prefix, command.Args = strings.TrimPrefix(set.Arg(0), "/"), set.Args()[1:]
+	if !consultypes.CleanKey(o.Prefix) {
+		return consultypes.ErrUncleanKey
+	}
 	if o.Name == "" {
 		o.Name = fmt.Sprintf("Consul lock for '%s' at '%s'", strings.Join(command.Args, " "), o.Prefix)
 	}

@@ -2,13 +2,16 @@ package keys
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
+	"unicode/utf8"
 
 	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/api/consultypes"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // consulStore is Consul's KV store.
@@ -108,12 +111,40 @@ func (c consulStore) swap(ctx context.Context, w write) (done bool, err error) {
 		if err != nil || current.Modified != w.expected {
 			return false, err
 		}
+		if !consultypes.CleanKey(w.key) && utf8.ValidString(w.key) {
+			return c.swapInTransaction(ctx, w, current.Flags)
+		}
 		query.Set("flags", strconv.FormatUint(current.Flags, 10))
 	}
 	if w.remove {
 		method = http.MethodDelete
 		query.Del("flags")
 	}
+	if !consultypes.CleanKey(w.key) {
+		return false, fault.New(fault.Invalid, consultypes.ErrUncleanKey.Error())
+	}
 	_, err = c.api.Call(ctx, method, kvPath(w.key), query, []byte(w.value), &done)
 	return done, err
+}
+
+// swapInTransaction changes an existing entry whose key /v1/kv/ refuses. The key must be UTF-8,
+// because JSON would turn it into another key.
+func (c consulStore) swapInTransaction(ctx context.Context, w write, flags uint64) (done bool, err error) {
+	op := map[string]any{"Verb": "cas", "Key": w.key, "Index": w.expected, "Flags": flags, "Value": []byte(w.value)}
+	if w.remove {
+		op = map[string]any{"Verb": "delete-cas", "Key": w.key, "Index": w.expected}
+	}
+	body, err := json.Marshal([]any{map[string]any{"KV": op}})
+	if err != nil {
+		return false, err
+	}
+
+	response, err := c.api.Do(ctx, http.MethodPut, "/v1/txn", nil, body)
+	if response.Status == http.StatusConflict {
+		// A transaction also reports a missing permission with this status.
+		if current, readErr := c.get(ctx, w.key, 0); readErr == nil && current.Modified != w.expected {
+			return false, nil
+		}
+	}
+	return err == nil, err
 }

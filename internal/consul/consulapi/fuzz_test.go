@@ -72,7 +72,7 @@ func FuzzPaths(f *testing.F) {
 			return
 		}
 		rec := httptest.NewRecorder()
-		a.serve(rec, &http.Request{Method: "POST", URL: u})
+		a.serve(rec, &http.Request{Method: "HEAD", URL: u})
 		if to := rec.Header().Get("Location"); rec.Code == http.StatusTemporaryRedirect {
 			next, err := url.Parse(to)
 			onto, _, _ := strings.Cut(to, "?") // what follows is the client's own, and a browser takes no host out of it

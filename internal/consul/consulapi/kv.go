@@ -159,6 +159,10 @@ func (c *call) kvDelete() error {
 
 // kvApply applies one operation and responds with true, or with false if its condition was not met.
 func (c *call) kvApply(op catalog.Op) error {
+	if !consultypes.CleanKey(op.Pair.Key) { // The key was percent-encoded, or redirect would have refused it.
+		return refuse(http.StatusBadRequest, "Invalid key: %v", consultypes.ErrUncleanKey)
+	}
+
 	out, err := c.discover(op)
 	if err != nil {
 		return err

@@ -160,11 +160,10 @@ func TestIndexOfKeyIsItsOwn(t *testing.T) {
 func TestKeysAsWritten(t *testing.T) {
 	t.Parallel()
 	l := start(t, nil)
+	l.ok("PUT", "/v1/txn", `[{"KV":{"Verb":"set","Key":"a//b","Value":"Mg=="}},{"KV":{"Verb":"set","Key":"../up","Value":"NA=="}}]`)
 	l.run([]exchange{
 		{"PUT", "/v1/kv/sp%20ace", "1", 200, "true"},
-		{"PUT", "/v1/kv/a%2F%2Fb", "2", 200, "true"},
 		{"PUT", "/v1/kv/q%3Fu", "3", 200, "true"},
-		{"PUT", "/v1/kv/%2e%2e/up", "4", 200, "true"},
 		{"PUT", "/v1/kv/dir/", "5", 200, "true"},
 		{"PUT", "/v1/kv/%E2%82%AC", "6", 200, "true"},
 		{"PUT", "/v1/kv/%FF", "7", 200, "true"},
@@ -188,9 +187,44 @@ func TestKeysAsWritten(t *testing.T) {
 		"/v1/kv?recurse":          "/v1/kv/?recurse",
 		"//evil.example/v1/kv/x":  "/evil.example/v1/kv/x",
 	} {
-		a := l.do("PUT", path, "v")
+		a := l.get(path)
 		if a.status != http.StatusTemporaryRedirect || a.header.Get("Location") != want || a.body != "" {
 			t.Errorf("%s: %d %q %q", path, a.status, a.header.Get("Location"), a.body)
+		}
+	}
+}
+
+func TestWriteIsNeverRedirectedToAnotherObject(t *testing.T) {
+	t.Parallel()
+	l := start(t, nil)
+	l.ok("PUT", "/v1/kv/app/x", "old")
+
+	for _, key := range []string{
+		"app//", "app//x", "app/./x", "app/y/../x", "app/.", "app/y/..", "/app/x", "/", ".", "..", "../txn",
+		"app%2F%2Fx", "app/%2Fx", "%2Fapp/x", "app/%2e/x", "app/y/%2E%2e/x", "app/y/.%2e",
+	} {
+		for _, request := range [][2]string{{"PUT", ""}, {"PUT", "?cas=0"}, {"DELETE", ""}, {"DELETE", "?recurse"}} {
+			if a := l.do(request[0], "/v1/kv/"+key+request[1], "new"); a.status != http.StatusBadRequest {
+				t.Errorf("%s %s%s: status %d, want 400", request[0], key, request[1], a.status)
+			}
+		}
+	}
+	for _, path := range []string{"//v1/kv/app//x", "/v1/agent/service/deregister/a//b", "/v1/session/destroy/a/../b", "/v1/acl/token//self"} {
+		if a := l.do("PUT", path, ""); a.status != http.StatusBadRequest {
+			t.Errorf("PUT %s: status %d, want 400", path, a.status)
+		}
+	}
+	l.run([]exchange{
+		{"GET", "/v1/kv/?keys", "", 200, `["app/x"]`},
+		{"GET", "/v1/kv/app/x?raw", "", 200, "old"},
+		{"PUT", "/v1/kv/app/.lock", "", 200, "true"},
+		{"PUT", "/v1/kv/app/.../a..b/", "", 200, "true"},
+	})
+
+	// These redirects leave the key as it is.
+	for path, want := range map[string]string{"//v1/kv/app/x": "/v1/kv/app/x", "/v1//kv/app/x": "/v1/kv/app/x", "/v1/kv?recurse": "/v1/kv/?recurse"} {
+		if a := l.do("DELETE", path, ""); a.status != http.StatusTemporaryRedirect || a.header.Get("Location") != want {
+			t.Errorf("DELETE %s: status %d to %q, want 307 to %q", path, a.status, a.header.Get("Location"), want)
 		}
 	}
 }

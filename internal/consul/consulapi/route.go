@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/usage"
 )
@@ -68,6 +69,39 @@ func cleaned(at string) string {
 	return clean
 }
 
+// redirect answers a request with the clean form of its path. A client repeats the request there,
+// so a write is refused if it would reach another object: app// must not delete app/.
+func redirect(w http.ResponseWriter, r *http.Request, clean string) {
+	reads := r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
+	if at := r.URL.EscapedPath(); !reads && withCleanBase(at) != clean {
+		text := `Invalid URL path: a write must not contain "//" or an element "." or "..". Check for an empty variable`
+		if strings.HasPrefix(withCleanBase(at), kvPath) {
+			text = "Invalid key: " + consultypes.ErrUncleanKey.Error()
+		}
+		writeText(w, http.StatusBadRequest, text)
+		return
+	}
+
+	if clean == "/v1/kv" {
+		clean = kvPath
+	}
+	if r.URL.RawQuery != "" {
+		clean += "?" + r.URL.RawQuery
+	}
+	w.Header().Set("Location", clean)
+	w.WriteHeader(http.StatusTemporaryRedirect)
+}
+
+// withCleanBase removes the repeated slashes around "v1". They come from a base address that ends in
+// a slash, and are part of no name.
+func withCleanBase(at string) string {
+	rest, ok := strings.CutPrefix(strings.TrimLeft(at, "/"), "v1/")
+	if !ok {
+		return at
+	}
+	return "/v1/" + strings.TrimLeft(rest, "/")
+}
+
 func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 	c, h := &call{api: a}, w.Header()
 	var conn *usage.Conn
@@ -85,14 +119,7 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	at := r.URL.EscapedPath()
 	if clean := cleaned(at); clean != at || at == "/v1/kv" {
-		if clean == "/v1/kv" {
-			clean = kvPath
-		}
-		if r.URL.RawQuery != "" {
-			clean += "?" + r.URL.RawQuery
-		}
-		h.Set("Location", clean)
-		w.WriteHeader(http.StatusTemporaryRedirect)
+		redirect(w, r, clean)
 		return
 	}
 	if at == "/" { // landing page for load balancers and browsers

@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/turns"
@@ -41,7 +42,16 @@ func newMux(mode api.Mode, o *Options) *mux {
 func (m *mux) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var counted usage.Exchange
 	defer func() { counted.End(r.Method != http.MethodGet, counted.Status() >= http.StatusBadRequest) }()
-	m.ServeMux.ServeHTTP(counted.Wrap(w, r, usage.ConnOf(authn.ReaderFromContext(r.Context()))))
+	w, r = counted.Wrap(w, r, usage.ConnOf(authn.ReaderFromContext(r.Context())))
+
+	// ServeMux would ask the client to repeat the change on the cleaned path, which may name
+	// another object.
+	rest, admin := strings.CutPrefix(r.URL.EscapedPath(), admintypes.AdminPrefix)
+	if admin && r.Method != http.MethodGet && !consultypes.CleanKey(rest) {
+		writeFault(w, pkitypes.ErrBadRequest.WithHint(`the path must not contain "//" or an element "." or ".."; check for an empty name`))
+		return
+	}
+	m.ServeMux.ServeHTTP(w, r)
 }
 
 // call is one request, with the member that serves it.
