@@ -44,23 +44,34 @@ func below(name, domain string) (labels int, ok bool) {
 }
 
 // parseName parses a fully qualified name. It returns false if the name is not in any of the
-// domains.
+// domains. If one domain is below another, the longer domain takes precedence.
 func parseName(name string, domains []string) (queryName, bool) {
+	var p queryName
+	var before int // the number of labels before the domain
 	for _, d := range domains {
-		n, ok := below(name, d)
-		if !ok {
-			continue
+		if n, ok := below(name, d); ok && (p.domain == "" || n < before) {
+			p.domain, before = d, n
 		}
-		labels := dns.SplitDomainName(name)
-		p := queryName{domain: d}
-		labels = labels[:n]
-		for i, l := range labels {
-			labels[i] = ascii.Lower(plainLabel(l))
-		}
-		p.parse(labels)
-		return p, true
 	}
-	return queryName{}, false
+	if p.domain == "" {
+		return queryName{}, false
+	}
+
+	labels := dns.SplitDomainName(name)[:before]
+	for i, l := range labels {
+		labels[i] = ascii.Lower(plainLabel(l))
+	}
+	p.parse(labels)
+
+	// A name between the two domains exists, or resolvers would not look below it (RFC 8020).
+	if p.kind == kindUnknown || p.kind == kindNonTerminal {
+		for _, d := range domains {
+			if _, ok := below(d, name); ok {
+				return queryName{kind: kindNonTerminal, domain: p.domain}, true
+			}
+		}
+	}
+	return p, true
 }
 
 // parse parses the labels before the domain: WHAT.KIND[.DATACENTER[.dc]]. After _NAME._TAG the kind

@@ -215,9 +215,24 @@ func (s *Server) reply(ctx context.Context, m *dns.Msg, network string, maxSize 
 	}
 	if opt != nil && r.IsEdns0() == nil {
 		r.SetEdns0(maxUDP, opt.Do()) // RFC 3225 requires the DO bit to be copied to the response
+		r.IsEdns0().Option = echoSubnet(opt)
 	}
 	s.fit(r, opt, network, maxSize)
 	return r
+}
+
+// echoSubnet returns the client subnet option for a response (RFC 7871), or nil if the query has
+// none. Its scope is 0, because answers do not depend on the subnet, so a resolver may cache them
+// for all of its clients.
+func echoSubnet(query *dns.OPT) []dns.EDNS0 {
+	for _, option := range query.Option {
+		if subnet, ok := option.(*dns.EDNS0_SUBNET); ok {
+			echo := *subnet
+			echo.SourceScope = 0
+			return []dns.EDNS0{&echo}
+		}
+	}
+	return nil
 }
 
 // bounded is a listener that limits the number of open connections. It closes new connections above
