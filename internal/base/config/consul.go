@@ -1,6 +1,7 @@
 package config
 
 import (
+	"crypto/tls"
 	"encoding/json"
 	"net"
 	"net/netip"
@@ -212,6 +213,7 @@ type ConsulTLS struct {
 	ServerName   string
 	MinVersion   string // TLS1.2 or TLS1.3
 	CipherSuites []string
+	Curves       []tls.CurveID // the permitted key exchanges; empty means Go's defaults
 }
 
 // Given reports whether TLS is configured.

@@ -39,7 +39,7 @@ func (r *reader) autoEncrypt(s *settings, a *config.Consul, rpc *config.ConsulTL
 	case rpc.CAFile == "":
 		return errors.New("auto_encrypt.tls requires ca_file, because the agent must verify a server before it sends its token")
 	default:
-		to.TLS, to.Servers = true, config.ConsulTLS{CAFile: rpc.CAFile, ServerName: rpc.ServerName, MinVersion: "TLS1.3"}
+		to.TLS, to.Servers = true, config.ConsulTLS{CAFile: rpc.CAFile, ServerName: rpc.ServerName, MinVersion: "TLS1.3", Curves: rpc.Curves}
 		*rpc = config.ConsulTLS{}
 	}
 	if len(e.dns)+len(e.ip) == 0 {

@@ -79,6 +79,14 @@ func (discardStore) Store(string, []byte) error        { return nil }
 func (discardStore) Remove(string) error               { return nil }
 
 func decodeDefinition(m map[string]any, into any) error {
+	if _, service := into.(*agent.ServiceDefinition); service {
+		for key := range m {
+			if strings.EqualFold(key, "ai") {
+				return errors.New("ai is refused: the roles of AI workloads are not supported in this build; remove the block")
+			}
+		}
+	}
+
 	data, err := json.Marshal(coerce(m, reflect.TypeOf(into).Elem()))
 	if err == nil {
 		err = json.Unmarshal(data, into)

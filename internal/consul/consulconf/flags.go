@@ -121,6 +121,7 @@ func keyFlags() []flagSpec {
 		text("serf-wan-allowed-cidrs", "serf_wan_allowed_cidrs", ""),
 		text("serf-wan-bind", "serf_wan", ""),
 		number("serf-wan-port", "ports.serf_wan", ""),
+		text("token-dirs", "token_dirs", ""),
 		on("ui", "ui_config.enabled", ""),
 		text("ui-content-path", "ui_config.content_path", ""),
 		text("ui-dir", "ui_dir", ""),

@@ -107,6 +107,7 @@ type settings struct {
 // tlsBlock is one block of TLS keys. A nil field is unset.
 type tlsBlock struct {
 	caFile, caPath, certFile, keyFile, minVersion, suites *string
+	curves                                                *string
 	verifyIncoming, verifyOutgoing, verifyName            *bool
 }
 
@@ -125,7 +126,7 @@ func defaults() *settings {
 
 // table returns all known keys.
 func table() []key {
-	return slices.Concat(agentKeys(), addressKeys(), joinKeys(), tlsKeys(), logKeys(), dnsKeys(), checkKeys(), aclKeys(), httpKeys(), raftKeys(), autopilotKeys(), otherKeys())
+	return slices.Concat(agentKeys(), addressKeys(), joinKeys(), tlsKeys(), logKeys(), dnsKeys(), checkKeys(), aclKeys(), httpKeys(), raftKeys(), autopilotKeys(), otherKeys(), undocumentedKeys())
 }
 
 func agentKeys() []key {

@@ -6,6 +6,7 @@ func raftKeys() []key {
 		{name: "performance.leave_drain_time", class: ignored, what: "the agent drains in-flight requests for up to one second before it exits"},
 		{name: "performance.rpc_hold_timeout", class: ignored, what: "the time for which a request waits for a leader is fixed"},
 		{name: "raft_protocol", class: silent, what: "servers use Holdfast's own replication protocol"},
+		{name: "raft_prevote_disabled", class: ignored, only: []any{false}, what: "elections always begin with a pre-vote"},
 		{name: "raft_snapshot_interval", class: silent, what: "the Raft log is truncated based on its size"},
 		{name: "raft_snapshot_threshold", class: silent, what: "the Raft log is truncated based on its size"},
 		{name: "raft_trailing_logs", class: silent, what: "the Raft log is truncated based on its size"},
@@ -33,12 +34,17 @@ func otherKeys() []key {
 		{name: "connect.enabled", class: supported, what: "enable /v1/agent/connect/ca/roots; default true. The endpoint returns the certificates in ca_file. If ca_file is not set, the server returns a generated root certificate. No other service mesh feature is supported in this build", bind: func(s *settings) any { return &s.connect }},
 		{name: "connect.ca_config.cluster_id", class: supported, what: "the trust domain that /v1/agent/connect/ca/roots reports; default: derived from the cluster ID", bind: func(s *settings) any { return &s.connectID }},
 		{name: "connect.*", class: ignored, what: mesh},
+		{name: "default_intention_policy", class: ignored, only: []any{""}, what: mesh},
+		{name: "token_dirs", class: ignored, only: []any{""}, what: "this key applies only to the Vault CA provider of the service mesh, which is not supported in this build"},
+		{name: "feature_gates.bootstrap", class: ignored, what: "Consul's experimental features are not supported in this build"},
+		{name: "federation_state_anti_entropy_sync_interval", class: ignored, what: "WAN federation is not supported in this build"},
 		{name: "xds.*", class: ignored, what: mesh},
 		{name: "enable_xds_load_balancing", class: ignored, what: mesh},
 		{name: "performance.enable_xds_load_balancing", class: ignored, what: mesh},
 		{name: "performance.grpc_keepalive_interval", class: ignored, what: mesh},
 		{name: "performance.grpc_keepalive_timeout", class: ignored, what: mesh},
 		{name: "peering.enabled", class: ignored, what: "cluster peering is not supported in this build"},
+		{name: "peering.test_allow_peer_registrations", class: ignored, only: []any{false}, what: "cluster peering is not supported in this build"},
 		{name: "config_entries.*", class: ignored, what: mesh},
 		{name: "segments", class: refused, only: []any{nil}, what: "network segments are not supported in this build"},
 		{name: "segment", class: refused, only: []any{""}, what: "network segments are not supported in this build"},
@@ -68,4 +74,18 @@ func otherKeys() []key {
 		{name: "http_api_response_headers", class: renamed, what: "use http_config.response_headers", bind: func(s *settings) any { return &s.headers }},
 		{name: "cloud.*", class: refused, what: "linking to HashiCorp Cloud Platform is not supported"},
 	}
+}
+
+// undocumentedKeys returns the keys that Consul accepts in a file, although they are meant for its
+// own defaults and tests.
+func undocumentedKeys() (keys []key) {
+	for _, name := range []string{
+		"ae_interval", "build_date", "check_deregister_interval_min", "check_reap_interval", "consul.*",
+		"license_poll_base_time", "license_poll_max_time", "license_update_base_time", "license_update_max_time",
+		"revision", "segment_limit", "segment_name_limit", "sync_coordinate_interval_min", "sync_coordinate_rate_target",
+		"version_metadata", "version_prerelease",
+	} {
+		keys = append(keys, key{name: name, class: ignored, what: "this key is internal to Consul"})
+	}
+	return keys
 }

@@ -41,6 +41,8 @@ func tlsKeys() []key {
 			key{name: p + "verify_incoming", class: supported, what: "require clients to present a certificate signed by a CA in ca_file", bind: func(s *settings) any { return &at(s).verifyIncoming }},
 			key{name: p + "tls_min_version", class: supported, what: "the minimum TLS version: TLSv1_2 (default) or TLSv1_3; older versions are treated as TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
 			key{name: p + "tls_cipher_suites", class: supported, what: "comma-separated TLS 1.2 cipher suites, using Go's names; insecure suites are ignored with a warning", bind: func(s *settings) any { return &at(s).suites }},
+			key{name: p + "tls_ecdh_curves", class: supported, what: "the permitted key exchanges, comma-separated: X25519MLKEM768, X25519, P-256, P-384 or P-521; RPC with an issued certificate ignores them, with a warning", bind: func(s *settings) any { return &at(s).curves }},
+			key{name: p + "use_auto_cert", class: refused, only: []any{false}, what: "as in Consul, this key is valid only in tls.grpc"},
 			key{name: p + "ca_path", class: supported, what: "a directory of PEM files, used if ca_file is not set; hidden files and subdirectories are skipped", bind: func(s *settings) any { return &at(s).caPath }},
 			key{name: p + "verify_outgoing", class: supported, what: "require servers to present a certificate signed by a CA in ca_file. If ca_file is set, server certificates are verified even when this key is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
 		)
@@ -49,6 +51,7 @@ func tlsKeys() []key {
 		}
 	}
 	return append(keys,
+		key{name: "tls.https.verify_server_hostname", class: refused, only: []any{false}, what: "as in Consul, this key is valid only in tls.defaults and tls.internal_rpc"},
 		key{name: "tls.grpc.*", class: ignored, what: "there is no gRPC port, because the service mesh is not supported in this build"})
 }
 
@@ -60,6 +63,6 @@ func httpKeys() []key {
 		{name: "http_config.*", class: ignored, what: "these keys configure Consul features that Holdfast does not support"},
 		{name: "limits.*", class: ignored, what: "Holdfast uses fixed limits that are not configurable"},
 		{name: "disable_http_unprintable_char_filter", class: ignored, only: []any{false}, what: "KV keys are always validated according to Consul's default rules"},
-		{name: "disable_kv_key_validation", class: ignored, only: []any{false}, what: "KV keys are always validated according to Consul's default rules"},
+		{name: "disable_kv_key_validation", class: ignored, only: []any{false}, what: "/v1/kv/ always refuses to write a key with an empty or dot element; use /v1/txn for such keys"},
 	}
 }

@@ -20,6 +20,7 @@ func mergeTLSBlocks(blocks ...tlsBlock) (out tlsBlock) {
 		out.keyFile = cmp.Or(out.keyFile, b.keyFile)
 		out.minVersion = cmp.Or(out.minVersion, b.minVersion)
 		out.suites = cmp.Or(out.suites, b.suites)
+		out.curves = cmp.Or(out.curves, b.curves)
 		out.verifyIncoming = cmp.Or(out.verifyIncoming, b.verifyIncoming)
 		out.verifyOutgoing = cmp.Or(out.verifyOutgoing, b.verifyOutgoing)
 		out.verifyName = cmp.Or(out.verifyName, b.verifyName)
@@ -48,12 +49,17 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		b    tlsBlock
 		to   *config.ConsulTLS
 	}{{"tls.internal_rpc", mergeTLSBlocks(rpc, s.defaults, s.flat), &a.RPCFiles}, {"tls.https", mergeTLSBlocks(https, s.defaults, s.flat), &a.HTTPSFiles}} {
+		curves, err := parseCurves(value(side.b.curves))
+		if err != nil {
+			return fmt.Errorf("%s.tls_ecdh_curves: %w", side.name, err)
+		}
 		if side.to == &a.RPCFiles && a.Identity != "" {
+			r.noteUnusedCurves(curves)
 			continue
 		}
 		t := config.ConsulTLS{
 			CAFile: value(side.b.caFile), CertFile: value(side.b.certFile), KeyFile: value(side.b.keyFile),
-			VerifyIncoming: value(side.b.verifyIncoming), VerifyOutgoing: value(side.b.verifyOutgoing), MinVersion: "TLS1.2",
+			VerifyIncoming: value(side.b.verifyIncoming), VerifyOutgoing: value(side.b.verifyOutgoing), MinVersion: "TLS1.2", Curves: curves,
 		}
 		if dir := value(side.b.caPath); t.CAFile == "" && dir != "" {
 			t.CAFile = filepath.Join(dir, "*") // package authn expands this to all files in dir
@@ -105,6 +111,9 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		case t.CAFile != "" && !t.VerifyOutgoing:
 			r.warn("", "verify_outgoing is off, but server certificates are still verified: Holdfast never falls back to plaintext when ca_file is set")
 		}
+		if side.to == &a.RPCFiles && !t.Given() {
+			r.noteUnusedCurves(curves)
+		}
 		*side.to = t
 	}
 	if len(a.HTTPS) > 0 && a.HTTPSFiles.CertFile == "" && !a.AutoEncrypt.TLS {
@@ -112,6 +121,32 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		a.HTTPS = nil
 	}
 	return nil
+}
+
+// parseCurves parses the value of tls_ecdh_curves. A nil result selects Go's defaults.
+func parseCurves(list string) (curves []tls.CurveID, err error) {
+	if strings.TrimSpace(list) == "" {
+		return nil, nil
+	}
+	known := map[string]tls.CurveID{
+		"X25519MLKEM768": tls.X25519MLKEM768, "X25519": tls.X25519,
+		"P-256": tls.CurveP256, "P-384": tls.CurveP384, "P-521": tls.CurveP521,
+	}
+	for name := range strings.SplitSeq(list, ",") {
+		curve, ok := known[strings.TrimSpace(name)]
+		if !ok {
+			return nil, fmt.Errorf("unknown curve %q: expected X25519MLKEM768, X25519, P-256, P-384 or P-521", name)
+		}
+		curves = append(curves, curve)
+	}
+	return curves, nil
+}
+
+// noteUnusedCurves warns if curves are set although RPC has no TLS files.
+func (r *reader) noteUnusedCurves(curves []tls.CurveID) {
+	if len(curves) > 0 {
+		r.warn("", "tls_ecdh_curves has no effect on RPC without TLS files: RPC with an issued certificate always permits Go's default curves")
+	}
 }
 
 // secureSuites returns the cipher suites in list that are not known to be insecure. A nil result

@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// gate is one of etcd 3.7.5's feature gates.
+// gate is one of the feature gates of etcd 3.7 and of the upcoming 3.8.
 type gate struct {
 	name  string
 	def   bool
@@ -25,6 +25,7 @@ func knownGates() []gate {
 		{name: "InitialCorruptCheck", stage: "ALPHA", note: "has no effect: all stored data is authenticated when it is read, and --corrupt-check-time compares the members' hashes"},
 		{name: "LeaseCheckpoint", stage: "ALPHA", note: "has no effect: remaining lease TTLs are always checkpointed"},
 		{name: "LeaseCheckpointPersist", stage: "ALPHA", note: "has no effect: remaining lease TTLs are always checkpointed"},
+		{name: "NonBlockingDefrag", def: true, stage: "BETA", note: "has no effect: defragmentation never blocks reads or writes"},
 		{name: "PriorityRequest", stage: "ALPHA", note: "has no effect: every batch reserves capacity for lease expirations"},
 		{name: "SetMemberLocalAddr", stage: "ALPHA", set: func(c *config.Config, on bool) { c.Gates.SetMemberLocalAddr = on }},
 		{name: "StopGRPCServiceOnDefrag", stage: "ALPHA", set: func(c *config.Config, on bool) { c.Gates.NotServingOnDefrag = on }},

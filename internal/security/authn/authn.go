@@ -31,6 +31,7 @@ package authn
 import (
 	"context"
 	"crypto"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
@@ -109,6 +110,8 @@ type Config struct {
 	InsecureCipherSuites bool     // allow suites that Go considers insecure, with a warning, as etcd does
 	MinVersion           string   // "TLS1.2" or "TLS1.3" (the default)
 	MaxVersion           string   // same values as MinVersion; empty means no limit
+
+	Curves []tls.CurveID // the permitted key exchanges; empty means Go's defaults
 
 	// RootsFile is a PEM bundle that is used only to verify servers, so clients need no
 	// certificate. RootsFile is mutually exclusive with TrustedCAFile, which verifies both servers

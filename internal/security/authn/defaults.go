@@ -41,6 +41,7 @@ func serverConfig(now func() time.Time, s settings, m *material, protocols []str
 		MinVersion:             s.min,
 		MaxVersion:             s.max,
 		CipherSuites:           s.suites,
+		CurvePreferences:       s.curves,
 		Certificates:           m.server,
 		ClientAuth:             auth,
 		ClientCAs:              m.anchors, // used only to advertise the accepted issuers to the client
@@ -58,6 +59,7 @@ func clientConfig(now func() time.Time, s settings, m *material, verify func(tls
 		MinVersion:             s.min,
 		MaxVersion:             s.max,
 		CipherSuites:           s.suites,
+		CurvePreferences:       s.curves,
 		Certificates:           m.client,
 		InsecureSkipVerify:     true,
 		VerifyConnection:       verify,

@@ -10,6 +10,7 @@ import (
 type settings struct {
 	min, max    uint16
 	suites      []uint16
+	curves      []tls.CurveID
 	insecure    []string // names of the insecure suites that are configured
 	requireCert bool     // listeners of this side require a client certificate
 	cnIsUser    bool
@@ -112,7 +113,7 @@ func (c *Config) checkIssued() (settings, error) {
 
 // protocol parses versions and cipher suites.
 func (c *Config) protocol() (settings, error) {
-	s := settings{min: tls.VersionTLS13}
+	s := settings{min: tls.VersionTLS13, curves: c.Curves}
 	var err error
 	if c.MinVersion != "" {
 		if s.min, err = tlsVersion(c.MinVersion); err != nil {

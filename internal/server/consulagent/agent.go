@@ -183,7 +183,7 @@ func (a *Agent) openTLS(context.Context) (err error) {
 func consulTLS(side authn.Side, block string, t config.ConsulTLS) authn.Config {
 	s := authn.Config{
 		Side: side, CertFile: t.CertFile, KeyFile: t.KeyFile, SkipClientSANVerify: true, RefuseWeak: true,
-		MinVersion: t.MinVersion, CipherSuites: t.CipherSuites,
+		MinVersion: t.MinVersion, CipherSuites: t.CipherSuites, Curves: t.Curves,
 		Flag: func(name string) string {
 			keys := map[string]string{"trusted-ca-file": "ca_file", "cert-file": "cert_file and key_file", "client-cert-auth": "verify_incoming", "tls-min-version": "tls_min_version"}
 			if k := keys[name]; k != "" {
