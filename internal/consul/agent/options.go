@@ -83,11 +83,14 @@ type Options struct {
 	ScriptTimeout  time.Duration // timeout for commands that do not set their own; defaults to 30 seconds
 
 	Server bool // the agent is a server and advertises that in its gossip tags
-	// IsLeader reports whether the local server is the leader. Only the agent on the leader
+	// IsLeader reports whether the local server is the leader. The agent on the leader
 	// reconciles gossip members with the catalog. If IsLeader is nil, the agent never reconciles.
 	IsLeader func() bool
+	// IsDeputy reports whether the local server reconciles in place of a leader that does not
+	// gossip. It requires IsLeader, and may be nil.
+	IsDeputy func() bool
 	// RaftMembers returns the node names of the Raft members, so that a server is not deregistered
-	// while it is a voter. RaftMembers is called only while IsLeader returns true. If RaftMembers
+	// while it is a voter. RaftMembers is called only on the leader or its deputy. If RaftMembers
 	// is nil, no node is treated as a server.
 	RaftMembers func(ctx context.Context) ([]string, error)
 	// CutOff returns the nodes whose services the leader withdraws. It reads the local state, and

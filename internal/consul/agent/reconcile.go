@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,23 +17,23 @@ import (
 )
 
 const (
-	reconcileEvery       = time.Minute            // time between full passes while the local server is the leader
-	reconcileRetry       = 5 * time.Second        // retry delay after a failure
-	leadershipEvery      = 250 * time.Millisecond // how often the agent polls for leadership
-	strayCriticalAfter   = time.Minute            // how long a node may be missing from gossip before it becomes critical
-	strayDeregisterAfter = 10 * time.Minute       // how long a node may be missing before it is deregistered
-	supersedeAfter       = 15 * time.Second       // how long gossip must show another agent under a node's name
-	reconcileBatch       = 32                     // members per proposal
+	reconcileEvery  = time.Minute            // time between full passes while the local server is in charge
+	reconcileRetry  = 5 * time.Second        // retry delay after a failure
+	leadershipEvery = 250 * time.Millisecond // how often the agent polls for leadership
+	supersedeAfter  = 15 * time.Second       // how long gossip must show another agent under a node's name
+	reconcileBatch  = 32                     // members per proposal
 
 	outputAlive  = "Agent alive and reachable"
 	outputFailed = "Agent not live or unreachable"
 )
 
-// reconciler writes the state of gossip members to the catalog. It is active only while the local
-// server is the leader.
+// reconciler writes the state of gossip members to the catalog. It is in charge only while the local
+// server is the leader or its deputy.
 type reconciler struct {
 	g         *gossip
-	strays    map[string]time.Time // when each node with a serfHealth check was first found missing from gossip
+	strays    *Strays
+	inCharge  bool
+	deputy    bool                 // the leader does not gossip, and derives the servers' health from Raft contact
 	claims    map[string]time.Time // when each name was first found with another ID in gossip
 	failures  failureLog           // logs catalog write failures
 	confirmed bool                 // a quorum has confirmed a read of this pass
@@ -42,15 +41,16 @@ type reconciler struct {
 }
 
 // reconcile runs until ctx is done. It reconciles changed members immediately, and all members when
-// the server becomes leader and every minute after that.
+// the server takes charge and every minute after that. It looks for stray nodes more often.
 func (g *gossip) reconcile(ctx context.Context) {
 	if g.a.o.IsLeader == nil {
 		return
 	}
 	r := &reconciler{g: g}
+	r.begin()
 	leads := time.NewTicker(leadershipEvery)
 	defer leads.Stop()
-	var due time.Time // time of the next full pass; zero if the local server is not the leader
+	var due time.Time // time of the next full pass; zero while the local server is not in charge
 	for {
 		var changed []string
 		select {
@@ -60,26 +60,34 @@ func (g *gossip) reconcile(ctx context.Context) {
 			changed = g.collectChanged()
 		case <-leads.C:
 		}
-		if !g.a.o.IsLeader() {
-			due, r.strays, r.claims = time.Time{}, nil, nil
+
+		leader := g.a.o.IsLeader()
+		r.deputy = !leader && g.a.o.IsDeputy != nil && g.a.o.IsDeputy()
+		r.inCharge = leader || r.deputy
+		if !r.inCharge {
+			due = time.Time{}
+			clear(r.claims)
+			if r.strays.Due() {
+				_ = r.reap(ctx, withoutPreviousSpellings(g.serf.Members()), nil) // It only counts, and fails while the server starts.
+			}
 			continue
 		}
+
 		now := g.a.o.Now()
 		fullPass := due.IsZero() || !now.Before(due)
 		var err error
 		switch r.confirmed = false; {
 		case fullPass:
-			r.begin()
 			r.recheck = false
 			err = r.reconcileAll(ctx)
 			due = now.Add(reconcileEvery)
 		case changed != nil:
 			err = r.reconcileNamed(ctx, changed)
 		}
-		if r.recheck && due.Sub(now) > reconcileRetry {
-			due = now.Add(reconcileRetry)
+		if !fullPass && err == nil && r.strays.Due() {
+			err = r.reapNow(ctx)
 		}
-		if err != nil {
+		if (r.recheck || err != nil) && due.Sub(now) > reconcileRetry {
 			due = now.Add(reconcileRetry)
 		}
 		if ctx.Err() == nil {
@@ -101,7 +109,9 @@ func (g *gossip) collectChanged() (names []string) {
 
 func (r *reconciler) begin() {
 	if r.strays == nil {
-		r.strays, r.claims = map[string]time.Time{}, map[string]time.Time{}
+		o := &r.g.a.o
+		r.strays = &Strays{Directory: o.Directory, Who: o.Who, Log: o.Log, Now: o.Now}
+		r.claims = map[string]time.Time{}
 	}
 }
 
@@ -239,10 +249,16 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 	if err != nil {
 		return nil, err
 	}
-	if m.Status != serf.StatusAlive && server && FromContact(checks.Checks) {
+	existing := len(found.Nodes) > 0
+	switch {
+	case server && r.deputy && existing && m.Status == serf.StatusAlive:
+		return consulService(m, server, found.Services), nil
+	case server && r.deputy:
+		return nil, nil
+	case server && m.Status != serf.StatusAlive && FromContact(checks.Checks):
 		return nil, nil
 	}
-	existing := len(found.Nodes) > 0
+
 	switch m.Status {
 	case serf.StatusAlive:
 		var ops []catalog.Op
@@ -366,10 +382,16 @@ func setHealth(want catalog.Check, existing []catalog.Check) []catalog.Op {
 	return []catalog.Op{{Verb: catalog.CheckSet, Check: &want}}
 }
 
-// reap handles nodes that were once gossip members but are now missing, for example because they
-// died while no server was running. Missing nodes are marked critical after a delay and are
-// deregistered later. The delay is needed because a newly started leader has not yet discovered all
-// members. Voting servers are never deregistered.
+// reapNow is like reap, for the current members.
+func (r *reconciler) reapNow(ctx context.Context) error {
+	servers, err := r.servers(ctx)
+	if err != nil {
+		return err
+	}
+	return r.reap(ctx, withoutPreviousSpellings(r.g.serf.Members()), servers)
+}
+
+// reap handles the nodes that were once gossip members but are now missing; see Strays.
 func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers map[string]bool) error {
 	type host struct{ id, address string }
 	member, live := map[string]bool{}, map[host]bool{}
@@ -379,48 +401,19 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 			live[host{ascii.Lower(id), cmp.Or(m.Tags[nodeAddressTag], m.Addr.String())}] = true
 		}
 	}
-	nodes, err := r.lookup(ctx, catalog.QueryNodes, "")
-	if err != nil {
-		return err
+
+	// A renamed node fails at once, which frees its ID for the new name in the next pass.
+	renamed := func(n *catalog.Node) bool {
+		if !live[host{ascii.Lower(n.ID), n.Address}] {
+			return false
+		}
+		r.recheck = true
+		return true
 	}
-	now := r.g.a.o.Now()
-	seen := map[string]bool{}
-	for _, n := range nodes.Nodes {
-		if member[ascii.Lower(n.Name)] {
-			continue
-		}
-		checks, err := r.lookup(ctx, catalog.QueryNodeChecks, n.Name)
-		if err != nil {
-			return err
-		}
-		if !slices.ContainsFunc(checks.Checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.ServiceID == "" }) {
-			continue // registered manually, so not managed by gossip
-		}
-		if servers[n.Name] && FromContact(checks.Checks) {
-			continue
-		}
-		seen[n.Name] = true
-		since, ok := r.strays[n.Name]
-		if !ok {
-			since, r.strays[n.Name] = now, now
-		}
-		var ops []catalog.Op
-		switch {
-		case now.Sub(since) >= strayDeregisterAfter && !servers[n.Name]:
-			r.g.a.o.Log.Info("deregistering node that is no longer a gossip member", "node", n.Name)
-			ops = []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: n.Name}}}
-		case live[host{ascii.Lower(n.ID), n.Address}]: // renamed; the critical check frees the ID
-			ops = health(n.Name, Critical, outputFailed, checks.Checks)
-			r.recheck = r.recheck || len(ops) > 0
-		case now.Sub(since) >= strayCriticalAfter:
-			ops = health(n.Name, Critical, outputFailed, checks.Checks)
-		}
-		if len(ops) > 0 {
-			if _, err := r.g.a.o.Directory.Discover(ctx, r.g.a.o.Who, ops); err != nil {
-				return err
-			}
-		}
-	}
-	maps.DeleteFunc(r.strays, func(name string, _ time.Time) bool { return !seen[name] })
-	return nil
+	return r.strays.Sweep(ctx, Sweep{
+		InCharge:   r.inCharge,
+		Maintained: func(n *catalog.Node) bool { return member[ascii.Lower(n.Name)] },
+		servers:    servers,
+		renamed:    renamed,
+	})
 }

@@ -14,7 +14,7 @@ func registeredAs(t *testing.T, name string) (*reconciler, *directory) {
 	d.do(catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{Name: name, ID: o.Node.ID, Address: o.Node.Address}}, health(name, Passing, outputAlive, nil)[0])
 	a := build(t, o)
 	start(t, a)
-	r := &reconciler{g: a.gossip}
+	r := &reconciler{g: a.gossip, inCharge: true}
 	r.begin()
 	return r, d
 }

@@ -170,7 +170,7 @@ func TestReap(t *testing.T) {
 		d.do(catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{Name: "external", Address: "10.0.0.1"}},
 			catalog.Op{Verb: catalog.CheckSet, Check: &catalog.Check{Node: "external", ID: "ping", Name: "x", Status: Passing}})
 		a := build(t, options(t, d, "node-01"))
-		r := &reconciler{g: &gossip{a: a}}
+		r := &reconciler{g: &gossip{a: a}, inCharge: true}
 		r.begin()
 		members := []serf.Member{{Name: "known"}}
 		look := func(members ...serf.Member) {
@@ -180,7 +180,7 @@ func TestReap(t *testing.T) {
 			}
 		}
 		look(members...)
-		pass(59 * time.Second)
+		pass(strayCriticalAfter - time.Second)
 		look(members...)
 		if c := d.check("stray", SerfHealth); c.Status != Passing {
 			t.Error("a node is critical before the others can have found each other")

@@ -49,6 +49,7 @@ type Options struct {
 	Server    bool
 	Gossip    *agent.GossipOptions // nil disables gossip
 	Leader    func() bool
+	Deputy    func() bool
 	Members   func(ctx context.Context) ([]string, error)
 	CutOff    func(ctx context.Context) (agent.CutOffNodes, error)
 
@@ -114,7 +115,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	f.agent, err = agent.New(agent.Options{
 		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Tokens: o.Tokens, Identify: o.Directory.Identify, Store: o.Data, Log: o.Log, Now: o.Now, Rand: o.Rand,
 		Gossip: o.Gossip, Scripts: o.Scripts, LocalScripts: o.LocalScripts, Secure: f.secure, Services: services, Checks: checks,
-		UpdateInterval: o.UpdateInterval, Server: o.Server, IsLeader: o.Leader, RaftMembers: o.Members, CutOff: o.CutOff,
+		UpdateInterval: o.UpdateInterval, Server: o.Server, IsLeader: o.Leader, IsDeputy: o.Deputy, RaftMembers: o.Members, CutOff: o.CutOff,
 		ConfineChecks: o.ConfineChecks,
 	})
 	if err != nil {

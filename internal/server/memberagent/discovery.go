@@ -54,6 +54,8 @@ type Agent struct {
 	Keys   *gossipkeys.Service // set by OpenKeys
 	opened atomic.Pointer[discovery.Server]
 	nodes  nodeKeeper
+
+	isDeputy atomic.Bool // set by KeepNodes
 }
 
 // OpenKeys creates Keys, whose gossip keys are encrypted with secrets.
@@ -192,7 +194,7 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 		Binder: d.Binder, ConfineChecks: true,
 		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: site.Datacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
-		Leader: d.IsLeader, Members: d.MemberNames, CutOff: d.cutOffNodes,
+		Leader: d.IsLeader, Deputy: d.isDeputy.Load, Members: d.MemberNames, CutOff: d.cutOffNodes,
 		Failed: d.Life.Fail, DNSOptions: dnsapi.Options{Domain: site.Domain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: d.approve,
 			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, site.Datacenter, d.Life.Log)},

@@ -72,6 +72,10 @@ type nodeKeeper struct {
 	since    time.Time          // when agreed was last emptied
 	examined uint64             // the index of the catalog's nodes at which all belonged to a row, or needed none
 	failure  string             // the last error that was logged
+
+	strays      *agent.Strays // used only by a member that does not gossip
+	leaderless  time.Time     // since when this member has known no leader; zero if it knows one
+	reconnected time.Time     // when this member last regained a leader after it was cut off
 }
 
 // KeepNodes publishes this member's node. On the leader, it also updates the nodes of all members.
@@ -84,17 +88,26 @@ func (d *Agent) KeepNodes(ctx context.Context) {
 		k.agreed, k.since = nil, now
 	}
 	if s.Leader == 0 || d.Core.FailedOver() {
+		d.isDeputy.Store(false)
+		if k.leaderless.IsZero() {
+			k.leaderless = d.Env.Now()
+		}
 		return
 	}
-	var err error
+
+	err := d.updateDeputy(ctx, &s)
 	if f := d.opened.Load(); f != nil {
-		err = d.publishNode(ctx, d.ownNode(f.Agent().Node().ID))
+		err = errors.Join(err, d.publishNode(ctx, d.ownNode(f.Agent().Node().ID)))
 	} else if !d.Pending() {
-		err = d.publishNode(ctx, memberNode{})
+		err = errors.Join(err, d.publishNode(ctx, memberNode{}))
 	}
 	if s.Self {
 		err = errors.Join(err, d.updateNodes(ctx, &s))
 	}
+	if d.Config.Listen.Gossip == "" {
+		err = errors.Join(err, d.sweepStrays(ctx, s.Self))
+	}
+
 	if err == nil || d.Life.Ctx.Err() != nil {
 		k.failure = ""
 	} else if err.Error() != k.failure {
