@@ -85,19 +85,68 @@ func (q queue) read(ctx context.Context, query mvcc.Query) (mvcc.Page, error) {
 	return q.a.core.Range(ctx, q.who, core.RangeRequest{Space: mvcc.SpaceEtcd, Query: query})
 }
 
-// join adds the caller's key to the queue unless it already exists. It returns the key's creation
-// revision and, if the key already existed, its current value.
-func (q queue) join(ctx context.Context, key, value []byte, lease int64, also ...state.Op) (res *state.TxnResult, rev int64, had *mvcc.KV, err error) {
-	put := state.Op{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: key, Value: value, Lease: lease}}
-	res, err = q.txn(ctx, absent(key), append([]state.Op{put}, also...), append([]state.Op{readKey(key)}, also...))
+// A place is a caller's key in a queue.
+type place struct {
+	key    []byte
+	lease  int64
+	rev    int64    // the creation revision of the key
+	had    *mvcc.KV // not nil if the key already existed
+	result *state.TxnResult
+}
+
+// join adds the caller's key to the queue unless it already exists. The operations in also run in
+// the same transaction. If lease is 0, join grants a lease.
+func (q queue) join(ctx context.Context, lease int64, value []byte, also ...state.Op) (place, error) {
+	key, id, err := q.callerKey(ctx, lease)
 	if err != nil {
-		return nil, 0, nil, err
+		return place{}, err
 	}
-	if res.Succeeded {
-		return res, res.Revision, nil, nil
+	if err := ctx.Err(); err != nil {
+		return place{}, err
 	}
-	had = &res.Results[0].Range.KVs[0]
-	return res, had.CreateRevision, had, nil
+
+	// A write can be applied after its caller has left. Wait for its result in any case, because the
+	// key would otherwise block the queue for as long as its lease is renewed.
+	put := state.Op{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: key, Value: value, Lease: id}}
+	create := append([]state.Op{put}, also...)
+	read := append([]state.Op{readKey(key)}, also...)
+	res, err := q.txn(context.WithoutCancel(ctx), absent(key), create, read)
+	if err != nil {
+		return place{}, err
+	}
+
+	p := place{key: key, lease: id, rev: res.Revision, result: res}
+	if !res.Succeeded {
+		p.had = &res.Results[0].Range.KVs[0]
+		p.rev = p.had.CreateRevision
+	}
+
+	if err := ctx.Err(); err != nil {
+		switch {
+		case p.had != nil:
+			// Another call has created the key.
+		case lease != 0 && q.mayBeFirst(ctx, p):
+			// A retry with the same lease may already have been told that it has won.
+		default:
+			q.giveUp(ctx, p)
+		}
+		return place{}, err
+	}
+	return p, nil
+}
+
+// mayBeFirst reports whether p is first in the queue, or whether that cannot be ruled out. It also
+// works after ctx is canceled.
+func (q queue) mayBeFirst(ctx context.Context, p place) bool {
+	page, err := q.read(context.WithoutCancel(ctx), q.oldest())
+	return err != nil || len(page.KVs) > 0 && page.KVs[0].CreateRevision == p.rev
+}
+
+// giveUp deletes the key of a call that has failed or was canceled.
+func (q queue) giveUp(ctx context.Context, p place) {
+	if _, err := q.leave(ctx, p.key, p.rev); err != nil {
+		q.a.log.Warn("failed to delete the key of a canceled lock request or candidate; it will be deleted when its lease expires", "error", err)
+	}
 }
 
 // awaitTurn waits until every key of the queue that was created before rev is deleted. It returns a
@@ -177,28 +226,23 @@ func (s electionServer) Campaign(ctx context.Context, r *lockpb.CampaignRequest)
 	if err != nil {
 		return nil, err
 	}
-	key, lease, err := q.callerKey(ctx, r.Lease)
+	p, err := q.join(ctx, r.Lease, r.Value)
 	if err != nil {
 		return nil, err
 	}
-	res, rev, had, err := q.join(ctx, key, r.Value, lease)
-	if err != nil {
-		return nil, err
-	}
-	leader := &lockpb.LeaderKey{Name: r.Name, Key: key, Rev: rev, Lease: lease}
-	if had != nil && string(had.Value) != string(r.Value) {
+
+	leader := &lockpb.LeaderKey{Name: r.Name, Key: p.key, Rev: p.rev, Lease: p.lease}
+	if p.had != nil && string(p.had.Value) != string(r.Value) {
 		_, err = q.proclaim(ctx, leader, r.Value)
 	}
 	if err == nil {
-		_, err = q.awaitTurn(ctx, key, rev, errNotLeader())
+		_, err = q.awaitTurn(ctx, p.key, p.rev, errNotLeader())
 	}
 	if err != nil {
-		if _, left := q.leave(ctx, key, rev); left != nil {
-			s.log.Warn("failed to delete the key of a canceled candidate; it will be deleted when its lease expires", "error", left)
-		}
+		q.giveUp(ctx, p)
 		return nil, err
 	}
-	return &lockpb.CampaignResponse{Header: s.headerAt(res.Revision).proto(), Leader: leader}, nil
+	return &lockpb.CampaignResponse{Header: s.headerAt(p.result.Revision).proto(), Leader: leader}, nil
 }
 
 func (s electionServer) Proclaim(ctx context.Context, r *lockpb.ProclaimRequest) (*lockpb.ProclaimResponse, error) {

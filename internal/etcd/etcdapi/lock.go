@@ -22,26 +22,21 @@ func (s lockServer) Lock(ctx context.Context, r *lockpb.LockRequest) (*lockpb.Lo
 	if err != nil {
 		return nil, err
 	}
-	key, lease, err := q.callerKey(ctx, r.Lease)
-	if err != nil {
-		return nil, err
-	}
 	head := q.oldest()
-	res, rev, _, err := q.join(ctx, key, nil, lease, state.Op{Range: &head})
+	p, err := q.join(ctx, r.Lease, nil, state.Op{Range: &head})
 	if err != nil {
 		return nil, err
 	}
-	if owner := res.Results[1].Range.KVs; len(owner) == 0 || owner[0].CreateRevision == rev {
-		return &lockpb.LockResponse{Header: s.headerAt(res.Revision).proto(), Key: key}, nil
+	if owner := p.result.Results[1].Range.KVs; len(owner) == 0 || owner[0].CreateRevision == p.rev {
+		return &lockpb.LockResponse{Header: s.headerAt(p.result.Revision).proto(), Key: p.key}, nil
 	}
-	acquired, err := q.awaitTurn(ctx, key, rev, status.Error(codes.Unknown, "mutex: session is expired"))
+
+	acquired, err := q.awaitTurn(ctx, p.key, p.rev, status.Error(codes.Unknown, "mutex: session is expired"))
 	if err != nil {
-		if _, left := q.leave(ctx, key, rev); left != nil {
-			s.log.Warn("failed to delete the key of a canceled lock request; it will be deleted when its lease expires", "error", left)
-		}
+		q.giveUp(ctx, p)
 		return nil, err
 	}
-	return &lockpb.LockResponse{Header: s.headerAt(acquired).proto(), Key: key}, nil
+	return &lockpb.LockResponse{Header: s.headerAt(acquired).proto(), Key: p.key}, nil
 }
 
 func (s lockServer) Unlock(ctx context.Context, r *lockpb.UnlockRequest) (*lockpb.UnlockResponse, error) {
