@@ -42,6 +42,15 @@ func (c *call) beginWait() (release func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// An HTTP/1 server notices that a client has disconnected only after the request body was read.
+	if c.r.ContentLength != 0 {
+		if _, err := c.body(maxBody); err != nil {
+			leave()
+			return nil, err
+		}
+	}
+
 	c.counted.Watch(1)
 	return func() {
 		c.counted.Watch(-1)
