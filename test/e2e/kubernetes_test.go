@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"crypto"
 	"crypto/rand"
 	"crypto/sha256"
@@ -11,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -23,11 +21,7 @@ import (
 // kubeAPIServer returns the path of the real program.
 func kubeAPIServer(t *testing.T) string {
 	t.Helper()
-	path, err := exec.LookPath(cmp.Or(os.Getenv("KUBE_APISERVER"), "kube-apiserver"))
-	if err != nil {
-		t.Fatalf("%v: name one with KUBE_APISERVER", err)
-	}
-	return path
+	return clustertest.KubernetesProgram(t, "kube-apiserver")
 }
 
 // kubernetes is a real kube-apiserver on real etcd.

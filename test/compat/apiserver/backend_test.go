@@ -47,6 +47,7 @@ type backend struct {
 	codec       *faultyCodec
 	prefixer    *suite.PrefixTransformer
 	transformer *switchable
+	reverseKey  storage.ReverseKeyFunc // identifies a deleted object in a watch without previous values
 }
 
 // newBackend connects to the store of a cluster.
@@ -72,7 +73,9 @@ func newBackend(t *testing.T, c *cluster) *backend {
 	leases := etcd3.NewDefaultLeaseManagerConfig()
 	leases.ReuseDurationSeconds = 1 // the suite waits for keys to expire
 	versioner := storage.APIObjectVersioner{}
-	store, err := etcd3.New(client, compactor, b.codec, newPod, newPodList, "", podPrefix, podResource, b.transformer, leases, etcd3.NewDefaultDecoder(b.codec, versioner), versioner)
+	b.reverseKey = suite.PodReverseKeyFunc("/pods", true)
+	reverseKey := func(key string) (name, namespace string, err error) { return b.reverseKey(key) }
+	store, err := etcd3.New(client, compactor, b.codec, newPod, newPodList, reverseKey, "", podPrefix, podResource, b.transformer, leases, etcd3.NewDefaultDecoder(b.codec, versioner), versioner)
 	check(t, err)
 	t.Cleanup(store.Close)
 	b.Interface = store
@@ -101,6 +104,16 @@ func (b *backend) cached(t *testing.T) storage.Interface {
 	both := cacher.NewCacheDelegator(cache, b.Interface)
 	t.Cleanup(both.Stop)
 	return both
+}
+
+// UnderlyingStorage implements suite.InterfaceWithPrefixTransformer.
+func (b *backend) UnderlyingStorage() storage.Interface { return b.Interface }
+
+// recordWatches records the watch requests that the layer makes from now on.
+func (b *backend) recordWatches() *suite.WatchRecorder {
+	recorder := suite.NewWatchRecorder(b.client.Watcher)
+	b.client.Watcher = recorder
+	return recorder
 }
 
 // UpdateTransformer implements suite.InterfaceWithTransformerOverride.

@@ -121,6 +121,7 @@ func (s shape) turn(t *testing.T, store string, r *report) {
 	r.add("events delivered / due", "%d / %d", got, want)
 	r.add("watches that had to be resumed, in steps 2 to 5", "%s", strings.Join(resumed, " + "))
 	r.add("events that the closed watches could buffer", "%s", closedWatches(api.Log.String()))
+	r.add("watches that the API server has paused", "%d", f.pausedWatches())
 
 	f.stop()
 	stopAPI(t, api)
@@ -142,6 +143,23 @@ func closedWatches(log string) string {
 		sizes = append(sizes, found[1])
 	}
 	return strings.Join(sizes, " ")
+}
+
+var watcherStalls = regexp.MustCompile(`(?m)^apiserver_watch_cache_watcher_stalls_total\{.*\} (\S+)$`)
+
+// pausedWatches returns how often the API server has paused a watch whose buffer was full. Before
+// Kubernetes 1.38, it closes such a watch instead.
+func (f *fleet) pausedWatches() int {
+	metrics, err := f.clients[0].RESTClient().Get().AbsPath("/metrics").DoRaw(f.ctx)
+	check(f.t, err)
+
+	sum := 0
+	for _, found := range watcherStalls.FindAllSubmatch(metrics, -1) {
+		n, err := strconv.ParseFloat(string(found[1]), 64)
+		check(f.t, err)
+		sum += int(n)
+	}
+	return sum
 }
 
 func percentiles(d []time.Duration) string {

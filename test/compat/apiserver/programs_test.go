@@ -14,11 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// version is that of k8s.io/kubernetes in go.mod. A kube-apiserver that is built without it takes itself for a development build.
-const version = "1.37.3"
-
-// program returns the path of holdfast, or of a program of etcd or Kubernetes. A program of
-// Kubernetes takes minutes to build, so a variable such as KUBE_APISERVER and then PATH come first.
+// program returns the path of holdfast, or of a program of etcd or Kubernetes.
 func program(t *testing.T, name string) string {
 	t.Helper()
 	switch name {
@@ -27,15 +23,7 @@ func program(t *testing.T, name string) string {
 	case "etcd", "etcdctl", "etcdutl":
 		return clustertest.EtcdProgram(t, name)
 	}
-	if path := os.Getenv(strings.ToUpper(strings.ReplaceAll(name, "-", "_"))); path != "" {
-		return path
-	}
-	if path, err := exec.LookPath(name); err == nil {
-		return path
-	}
-	const set = " -X k8s.io/component-base/version."
-	flags := "-ldflags=-s -w" + set + "gitVersion=v" + version + set + "gitMajor=1" + set + "gitMinor=" + strings.Split(version, ".")[1]
-	return clustertest.Build(t, name, "test/compat/apiserver", flags, "k8s.io/kubernetes/cmd/"+name)
+	return clustertest.KubernetesProgram(t, name)
 }
 
 // nodePrograms returns a directory with the programs of a node, in which etcd is the given store.

@@ -54,7 +54,6 @@ func transforming(f func(context.Context, *testing.T, suite.InterfaceWithPrefixT
 var storageCases = []storageCase{
 	plain(suite.RunTestCreateWithTTL),
 	plain(suite.RunTestCreateWithKeyExist),
-	plain(suite.RunTestGet),
 	plain(suite.RunTestUnconditionalDelete),
 	plain(suite.RunTestConditionalDelete),
 	plain(suite.RunTestDeleteWithSuggestion),
@@ -78,7 +77,6 @@ var storageCases = []storageCase{
 	plain(suite.RunTestDelayedWatchDelivery),
 	plain(suite.RunTestWatchContextCancel),
 	plain(suite.RunTestWatcherTimeout),
-	plain(suite.RunTestWatchDeleteEventObjectHaveLatestRV),
 	plain(suite.RunTestWatchInitializationSignal),
 	plain(suite.RunTestClusterScopedWatch),
 	plain(suite.RunTestNamespaceScopedWatch),
@@ -93,6 +91,18 @@ var storageCases = []storageCase{
 	transforming(suite.RunWatchErrorIsBlockingFurtherEvents),
 	{name: "RunTestCreate", run: func(ctx context.Context, t *testing.T, b *backend) {
 		suite.RunTestCreate(ctx, t, b, b.wellStored)
+	}},
+	{name: "RunTestGet", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestGet(ctx, t, b, b.advance)
+	}},
+	{name: "RunTestDeleteOnce", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestDeleteOnce(ctx, t, b, "", b.codec)
+	}},
+	{name: "RunTestUpdateOnce", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestUpdateOnce(ctx, t, b, "", b.codec)
+	}},
+	{name: "RunTestOptimisticConcurrency", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestOptimisticConcurrency(ctx, t, b, false, b.lists)
 	}},
 	{name: "RunTestGuaranteedUpdate", run: func(ctx context.Context, t *testing.T, b *backend) {
 		suite.RunTestGuaranteedUpdate(ctx, t, b, b.wellStored)
@@ -149,6 +159,22 @@ var storageCases = []storageCase{
 	}},
 	{name: "RunTestWatchFromZero", run: func(ctx context.Context, t *testing.T, b *backend) {
 		suite.RunTestWatchFromZero(ctx, t, b, b.compact)
+	}},
+	{name: "RunTestWatchDeleteEventObjectHaveLatestRV", variant: "with previous values", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestWatchDeleteEventObjectHaveLatestRV(ctx, t, b, true, false, nil)
+	}},
+	{name: "RunTestWatchDeleteEventObjectHaveLatestRV", variant: "without previous values", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestWatchDeleteEventObjectHaveLatestRV(ctx, t, b, true, true, b.recordWatches())
+	}},
+	{name: "RunTestWatchWithoutPrevKVReverseError", run: func(ctx context.Context, t *testing.T, b *backend) {
+		b.reverseKey = func(string) (name, namespace string, err error) { return "", "", errDamaged }
+		suite.RunTestWatchWithoutPrevKVReverseError(ctx, t, b, errDamaged)
+	}},
+	{name: "RunTestWatchMultiKeyTransaction", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestWatchMultiKeyTransaction(ctx, t, b, b.client.Client)
+	}},
+	{name: "RunTestWatchResync", run: func(ctx context.Context, t *testing.T, b *backend) {
+		suite.RunTestWatchResync(ctx, t, b, false, false, b.compact, nil, nil)
 	}},
 	{name: "RunTestWatchWithUnsafeDelete", run: func(ctx context.Context, t *testing.T, b *backend) {
 		suite.RunTestWatchWithUnsafeDelete(ctx, t, b, corruption(ctx))
