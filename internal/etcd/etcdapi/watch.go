@@ -215,8 +215,8 @@ func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest
 	}
 	req := watch.Request{Span: spanOf(key, r.RangeEnd), StartRevision: r.StartRevision, PrevKV: r.PrevKv, ProgressNotify: r.ProgressNotify}
 	// etcd sends each new revision in its own message. If a whole group commit arrives in one message,
-	// kube-apiserver's watch cache overflows the buffers of its own clients. That cache always requests
-	// progress notifications. Other watches keep the combined messages, which cost far less CPU time.
+	// kube-apiserver before 1.38 closes more of its own clients' watches. Its watch cache requests
+	// progress notifications in all versions. Other watches keep the cheaper combined messages.
 	req.Separate = r.ProgressNotify
 	if req.StartRevision == 0 {
 		// A client that reconnects resumes from the revision in the response, so the watch must
