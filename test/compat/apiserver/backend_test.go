@@ -95,7 +95,7 @@ func (b *backend) cached(t *testing.T) storage.Interface {
 		Storage: b.Interface, Versioner: b.Versioner(), GroupResource: podResource, ResourcePrefix: podPrefix, Codec: b.codec,
 		NewFunc: newPod, NewListFunc: newPodList, GetAttrsFunc: storage.DefaultNamespaceScopedAttr, EventsHistoryWindow: cacher.DefaultEventFreshDuration,
 		KeyFunc: func(o runtime.Object) (string, error) {
-			return storage.NamespaceKeyFunc(podPrefix[:len(podPrefix)-1], o)
+			return storage.NamespaceKeyFunc(podPrefix, o)
 		},
 	})
 	check(t, err)
