@@ -96,7 +96,7 @@ test-conformance-k8s: build ## Test encryption and KMS v2 against Kubernetes' pa
 test-conformance-k8s-storage: build ## Run Kubernetes' storage tests on Holdfast and on etcd
 	cd test/compat/apiserver && HOLDFAST_STORAGE=1 $(SUITE) -timeout 60m -run '^TestStorage$$'
 
-# Requires root. Builds kube-apiserver and kubeadm unless they are in PATH, which takes many minutes.
+# Requires root. Builds Kubernetes, which takes many minutes.
 test-apiserver: build ## Migrate a running kube-apiserver, and retire its KMS keys
 	cd test/compat/apiserver && $(SUITE) -timeout 120m -skip '^Test(Storage|Load)$$' .
 
@@ -215,8 +215,8 @@ test-cfssl: build ## Test the real cfssl as a client of a grant
 test-moving-in: build ## Import CAs from easy-rsa and keytool
 	cd test && HOLDFAST_MOVING_IN=$(or $(RECORDS),100000) $(SUITE) -timeout 60m -run '^TestCAImport' ./e2e
 
-# Also kills members during ROUNDS rotations (default 20). Requires kube-apiserver in PATH or in
-# KUBE_APISERVER.
+# Also kills members during ROUNDS rotations (default 20). Builds kube-apiserver unless
+# KUBE_APISERVER has its path.
 test-rotation: engine-tools build ## Rotate root CAs under etcd, dockerd, nginx and kube-apiserver
 	cd test && HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(SUITE) -timeout 60m -run '^TestRotation' ./e2e
 
@@ -242,8 +242,8 @@ test-full-disk: build ## Run each background writer on a nearly full volume
 test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
 	cd test && $(SUITE) -run '^TestDocker' ./e2e
 
-# Covers new members, a rotation, a failover, renewals and service account tokens. Requires nginx,
-# and kube-apiserver in PATH or in KUBE_APISERVER.
+# Covers new members, a rotation, a failover, renewals and service account tokens. Requires nginx.
+# Builds kube-apiserver unless KUBE_APISERVER has its path.
 test-hosts: engine-tools build ## Test the KMS and Docker plugins through cluster changes
 	cd test && HOLDFAST_HOSTS=1 $(SUITE) -run '^TestRealHosts' ./e2e
 
@@ -367,7 +367,7 @@ fuzz-seeds: ## Run the fuzz corpora and check that they reach every decoder
 
 ##@ Performance (use an idle machine)
 
-# Builds kube-apiserver unless it is in PATH or in KUBE_APISERVER. The settings are in
+# Builds kube-apiserver unless KUBE_APISERVER has its path. The settings are in
 # docs/development/kubernetes-tests.md.
 test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernetes load
 	cd test/compat/apiserver && HOLDFAST_LOAD=1 $(SUITE) -timeout 120m -run '^TestLoad$$'
@@ -376,6 +376,9 @@ test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernete
 # instances.
 test-scale: build ## Measure a million keys and the cost of service discovery
 	cd test && HOLDFAST_SCALE=1 $(SUITE) -timeout 60m -run '^TestScale' ./e2e
+
+test-churn: build ## Overwrite GIB GiB of large values (default 12), and check the blob files and the disk use
+	cd test && HOLDFAST_CHURN=$(or $(GIB),12) $(SUITE) -timeout 120m -run '^TestChurn' ./e2e
 
 # The default requires 10 GB of disk space.
 test-growth: build ## Measure resource usage up to KEYS keys (default 10 million)

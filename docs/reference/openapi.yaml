@@ -2879,6 +2879,11 @@ components:
       properties:
         reason: {type: string}
         serial: {type: string}
+    admin.UndoActions:
+      type: object
+      properties:
+        deleteCreated: {type: boolean}
+        revertChanged: {type: boolean}
     admin.UndoChange:
       type: object
       properties:
@@ -2895,10 +2900,17 @@ components:
     admin.UndoHold:
       type: object
       properties:
+        exact: {type: boolean, description: selects only the key that equals Prefix.}
         id: {type: string, description: chosen at random by the client; replaces the hold with this ID.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
         prefix: {type: string, format: byte}
         revision: {type: integer, format: int64, description: 0 ends the hold.}
+    admin.UndoInterval:
+      type: object
+      required: [before, after]
+      properties:
+        after: {$ref: '#/components/schemas/admin.UndoMoment'}
+        before: {$ref: '#/components/schemas/admin.UndoMoment'}
     admin.UndoKey:
       type: object
       required: [key, modified]
@@ -2908,6 +2920,12 @@ components:
         leased: {type: boolean, description: the version has a lease or a session.}
         modified: {type: integer, format: int64, description: the revision of this version.}
         value: {type: string, format: byte}
+    admin.UndoMoment:
+      type: object
+      required: [revision]
+      properties:
+        revision: {type: integer, format: int64}
+        time: {type: string, format: date-time, description: omitted if it is unknown.}
     admin.UndoPage:
       type: object
       required: [keys, more]
@@ -2918,16 +2936,18 @@ components:
       type: object
       required: [cluster, keyspace, revision, current]
       properties:
+        between: {$ref: '#/components/schemas/admin.UndoInterval'}
         cluster: {type: string}
         current: {type: integer, format: int64, description: the latest revision.}
         keyspace: {type: string}
         other: {type: string, description: 'the cluster''s other keyspace, if it has two.'}
-        revision: {type: integer, format: int64, description: 0 if the history does not reach back to the target.}
+        revision: {type: integer, format: int64, description: 0 if the history cannot tell the state at the target.}
         time: {type: string, format: date-time, description: when the keyspace had Revision; never later than the target.}
     admin.UndoRead:
       type: object
       properties:
         after: {type: string, format: byte, description: the last key of the previous page.}
+        exact: {type: boolean, description: selects only the key that equals Prefix.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
         prefix: {type: string, format: byte}
         revision: {type: integer, format: int64, description: 0 selects the latest revision.}
@@ -2943,6 +2963,8 @@ components:
     admin.UndoTarget:
       type: object
       properties:
+        actions: {$ref: '#/components/schemas/admin.UndoActions'}
+        exact: {type: boolean, description: selects only the key that equals Prefix.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
         prefix: {type: string, format: byte}
         revision: {type: integer, format: int64}
@@ -2951,6 +2973,7 @@ components:
       type: object
       properties:
         changes: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UndoChange'}}
+        exact: {type: boolean, description: selects only the key that equals Prefix.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
         prefix: {type: string, format: byte}
         since: {type: integer, format: int64, description: a key that was written or deleted after this revision is skipped.}

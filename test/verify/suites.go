@@ -57,8 +57,8 @@ var suites = []suite{
 	{name: "s3", minutes: 35},
 	{name: "moving-in", minutes: 2, needs: "age easy-rsa keytool openssl zstd"},
 	{name: "docker", minutes: 2, needs: engine},
-	{name: "hosts", minutes: 7, needs: engine + " kube-apiserver nginx"},
-	{name: "rotation", minutes: 20, short: "ROUNDS=4", needs: engine + " kube-apiserver nginx"},
+	{name: "hosts", minutes: 7, needs: engine + " nginx"},
+	{name: "rotation", minutes: 20, short: "ROUNDS=4", needs: engine + " nginx"},
 	{name: "decade", minutes: 15, needs: "openssl"},
 	{name: "aws-kms", minutes: 2, needs: "aws-encryption-provider"},
 	{name: "vault", minutes: 5, needs: "vault"},
@@ -75,7 +75,7 @@ var suites = []suite{
 	{name: "conformance-e2e", minutes: 8, needs: "root curl ip", alone: true, summary: `^of \d+ tests .*`},
 	{name: "conformance-k8s", minutes: 3},
 	{name: "conformance-k8s-storage", minutes: 8},
-	{name: "apiserver", minutes: 15, needs: "root curl ip kube-apiserver kubeadm"},
+	{name: "apiserver", minutes: 21, needs: "root curl ip kubectl"},
 	{name: "package", minutes: 20, needs: "root debootstrap ip openssl", summary: `^parts passed: .*`},
 	{name: "image", minutes: 10, needs: engine + " cgroup-v1 curl docker-compose iptables kubeadm kubelet"},
 	{name: "ansible", minutes: 15, needs: "root ansible-playbook debootstrap ip openssl scp", summary: `^parts passed: .*`},
@@ -107,6 +107,7 @@ var suites = []suite{
 	{name: "scorecard-storage", minutes: 90, short: "SCORECARD=short"},
 	{name: "scorecard-corruption", minutes: 90, short: "SCORECARD=short"},
 	{name: "soak", minutes: 125, short: "FOR=5m", needs: "root"},
+	{name: "churn", minutes: 10},
 
 	{name: "lab", minutes: 12, short: "LAB='-for 7m'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
 	{name: "lab-mixed", minutes: 12, short: "LAB='-for 2m'", needs: "root fuse ip iptables", alone: true, summary: labSummary},
@@ -127,7 +128,7 @@ var suites = []suite{
 	{name: "signing", minutes: 1, alone: true},
 	{name: "scale", minutes: 5, alone: true},
 	{name: "growth", minutes: 40, short: "KEYS=100000", alone: true},
-	{name: "kubernetes-load", minutes: 20, short: "TURNS=1 OBJECTS=1000 NODES=200", needs: "kube-apiserver", alone: true},
+	{name: "kubernetes-load", minutes: 20, short: "TURNS=1 OBJECTS=1000 NODES=200", alone: true},
 }
 
 // command returns the shell command that runs the suite.
