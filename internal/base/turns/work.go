@@ -24,6 +24,14 @@ type Caller struct {
 	Meter      Meter // the initial value of Work.Meter
 }
 
+// Connected returns the time at which the caller's connection was accepted, or the zero time.
+func (c Caller) Connected() time.Time {
+	if conn, ok := c.Connection.(interface{ Accepted() time.Time }); ok {
+		return conn.Accepted()
+	}
+	return time.Time{}
+}
+
 // A Meter counts the time of turns. Its method is called with the queue locked, and must not block.
 type Meter interface{ Worked(time.Duration) }
 

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"time"
 
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -41,6 +42,9 @@ func CallerFromContext(ctx context.Context) turns.Caller {
 	}
 	return turns.Caller{}
 }
+
+// Accepted is for turns.Caller.Connected.
+func (c *conn) Accepted() time.Time { return c.accepted }
 
 // Usage is for usage.ConnOf.
 func (c *conn) Usage() *usage.Conn { return c.usage }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"sync/atomic"
+	"time"
 
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/security/usage"
@@ -22,6 +23,7 @@ type conn struct {
 	onClose  func()      // if not nil, called once on Close
 
 	host      string         // see addressOf
+	accepted  time.Time      // zero for a connection that was dialed
 	queue     *turns.Queue   // nil if the connection's work never waits
 	handshake *handshakeWork // set while the TLS handshake takes turns
 

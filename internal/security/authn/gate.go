@@ -260,7 +260,7 @@ func (g *Gate) Serve() error {
 		}
 		failures = 0
 		g.counts.accepted.Add(1)
-		c := &conn{Conn: raw, registry: g.options.Registry, budget: handshakeBytes, host: addressOf(raw), queue: g.options.Turns}
+		c := &conn{Conn: raw, registry: g.options.Registry, budget: handshakeBytes, host: addressOf(raw), queue: g.options.Turns, accepted: time.Now()}
 		if g.rejectIfFull(c) {
 			continue
 		}

@@ -98,8 +98,9 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 	if err := p.enter(ctx, work, from, p.costOf(hash)); err != nil {
 		return state.User{}, nil, err
 	}
-	var wasted time.Duration
-	defer func() { p.leave(work, wasted) }()
+	var took time.Duration
+	var good bool
+	defer func() { p.leave(work, took, good) }()
 	// Concurrent password guesses can all pass the first throttling check. Each failure is
 	// therefore recorded before its turn ends, and the next login repeats the check.
 	if !p.allowed(from, name, l.clock()) {
@@ -107,10 +108,9 @@ func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *stat
 	}
 
 	start := l.clock()
-	good := p.matches(hash, password)
-	if !good {
-		wasted = l.clock().Sub(start)
-	}
+	good = p.matches(hash, password)
+	took = l.clock().Sub(start)
+
 	now := l.authView()
 	if now != view && (!good || !samePassword(now, name, hash)) {
 		return state.User{}, nil, state.ErrAuthOldRevision

@@ -21,6 +21,22 @@ type loginFleet struct {
 	hash, timeout       time.Duration
 	left                time.Duration // if not 0, a slow handshake leaves a random time below this
 	gateway             bool          // the member learns no deadline, and only sees the client leave
+
+	// exchange, if set, returns the time that an attempt needs before its login, and again after it.
+	exchange func(*rand.Rand) time.Duration
+}
+
+// acceptedAt is a connection that knows only when it was accepted.
+type acceptedAt time.Time
+
+func (a acceptedAt) Accepted() time.Time { return time.Time(a) }
+
+// busyHost delays most attempts by so much that they could log in, but not use the token.
+func busyHost(random *rand.Rand) time.Duration {
+	if random.IntN(5) == 0 {
+		return 500 * time.Millisecond
+	}
+	return 3 * time.Second
 }
 
 // run lets the clients try for the given time. It returns the numbers of served clients and of hashes.
@@ -32,12 +48,11 @@ func (f loginFleet) run(t *testing.T, length time.Duration) (served, hashes int6
 	var running sync.WaitGroup
 	var successes, attempts atomic.Int64
 
-	logIn := func(ctx context.Context, from loginSource) bool {
-		work, err := enterQueue(ctx, p, queue, from)
-		if err != nil {
+	logIn := func(ctx context.Context, from loginSource, conn acceptedAt) bool {
+		work := turns.Begin(turns.Caller{Queue: queue, Connection: conn})
+		if err := p.enter(ctx, work, from, p.cost); err != nil {
 			return false
 		}
-		defer p.leave(work, 0)
 
 		const slices = 8
 		attempts.Add(1)
@@ -48,22 +63,35 @@ func (f loginFleet) run(t *testing.T, length time.Duration) (served, hashes int6
 			<-processors
 		}
 		p.noteHash(p.cost, start)
+		p.leave(work, time.Since(start), true)
 		return ctx.Err() == nil
 	}
 
 	try := func(from loginSource, random *rand.Rand) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), f.timeout)
 		defer cancel()
+
+		var conn acceptedAt
 		if f.left > 0 {
 			wait.For(ctx, f.timeout-time.Duration(random.Int64N(int64(f.left))))
 		}
+		if f.exchange != nil {
+			conn = acceptedAt(time.Now())
+			delay := f.exchange(random)
+			wait.For(ctx, delay)
+			if !logIn(ctx, from, conn) {
+				return false
+			}
+			wait.For(ctx, delay)
+			return ctx.Err() == nil
+		}
 		if !f.gateway {
-			return logIn(ctx, from)
+			return logIn(ctx, from, conn)
 		}
 
 		connected, hangUp := context.WithCancel(t.Context())
 		context.AfterFunc(ctx, hangUp)
-		return logIn(connected, from)
+		return logIn(connected, from, conn)
 	}
 
 	end := time.Now().Add(length)
@@ -96,6 +124,7 @@ func TestHashesOfAFleetEndInLogins(t *testing.T) {
 		"2,000 clients":    {clients: 2000, processors: 2, hash: 72 * ms, timeout: 5 * s},
 		"short timeouts":   {clients: 700, processors: 1, hash: 72 * ms, timeout: 300 * ms},
 		"slow handshakes":  {clients: 700, processors: 1, hash: 72 * ms, timeout: 5 * s, left: 110 * ms},
+		"busy hosts":       {clients: 700, processors: 1, hash: 72 * ms, timeout: 5 * s, exchange: busyHost},
 		"high cost":        {clients: 100, processors: 1, hash: 2300 * ms, timeout: 5 * s},
 		"gateway":          {clients: 700, processors: 2, hash: 72 * ms, timeout: 5 * s, gateway: true},
 		"gateway and cost": {clients: 100, processors: 1, hash: 2300 * ms, timeout: 5 * s, gateway: true},
@@ -126,6 +155,17 @@ func TestEveryClientOfAFleetGetsIn(t *testing.T) {
 	})
 }
 
+func TestFleetOfOnlyLateClientsGetsIn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		slowNetwork := func(*rand.Rand) time.Duration { return 1500 * time.Millisecond }
+		f := loginFleet{clients: 200, processors: 1, hash: 72 * time.Millisecond, timeout: 5 * time.Second, exchange: slowNetwork}
+		if served, _ := f.run(t, 2*(1+lateRestFactor)*200*f.hash); served != 200 {
+			t.Errorf("%d clients were served, want all 200", served)
+		}
+	})
+}
+
 func TestStalledHashDelaysLoginsOnlyBriefly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -133,14 +173,14 @@ func TestStalledHashDelaysLoginsOnlyBriefly(t *testing.T) {
 		p.noteHash(p.cost, time.Now().Add(-time.Minute))
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if p.tooLate(ctx, p.cost-1) {
+		if p.tooLate(ctx, p.cost-1, 0) {
 			t.Error("a slow hash stops the logins of a lower cost, want a forecast for each cost")
 		}
 
 		start := time.Now()
 		work, err := enterQueue(ctx, p, queue, loginSource{"good", "1"})
 		must(t, err)
-		p.leave(work, 0)
+		p.leave(work, 0, true)
 		if waited := time.Since(start); waited != forecastTime {
 			t.Errorf("the login waited for %v, want %v", waited, forecastTime)
 		}

@@ -16,14 +16,27 @@ import (
 // logins together count as only three clients: those of clients without recent failures, those of
 // suspects, which have freeFailures or more, and the rest. Suspects share half of the slots. After a
 // wrong password, their slot rests for restFactor times the duration of the hash.
+//
+// Under overload, a fourth client has the logins that will probably end too late for their programs.
+// They share one slot, which rests after every hash. They are not refused, because a fleet on a slow
+// network may consist only of such clients.
 const (
 	restFactor     = 4
+	lateRestFactor = 9
 	waitersPerSlot = 1024 // each waiter holds the memory of a request
 
 	// forecastTime is how long the duration of a hash predicts the next. Without this limit, one hash
 	// that a stall has prolonged would keep all later logins from their turn.
 	forecastTime = time.Second
 
+	// A program needs about as many round trips to receive and use its token as it has needed to
+	// connect and to send its login. On a busy host, they take longer than the hash and vary widely,
+	// so a login is late unless setupFactor times as much time is left. A connection that is older than
+	// setupTime was not opened for its login.
+	setupFactor = 3
+	setupTime   = 10 * time.Second
+
+	lateLogins    = "\x00logins that are late"
 	cleanLogins   = "\x00logins"
 	failedLogins  = "\x00logins after failures"
 	suspectLogins = "\x00logins of suspects"
@@ -76,17 +89,26 @@ func (p *passwords) enter(ctx context.Context, work *turns.Work, from loginSourc
 	}
 	defer p.endWait(from)
 
+	setup := time.Since(work.Caller.Connected())
+	if setup > setupTime {
+		setup = 0
+	}
+	place := func() turns.Caller {
+		return p.place(queue, from, setup > 0 && p.tooLate(ctx, cost, setupFactor*setup))
+	}
+
 	for {
-		work.Caller = p.place(queue, from)
+		work.Caller = place()
 		if err := work.Take(ctx); err != nil {
 			return err
 		}
 
 		switch {
-		case work.Caller != p.place(queue, from):
-			// Concurrent guesses all join the queue before the first of them fails.
+		case work.Caller != place():
+			// Concurrent guesses all join the queue before the first of them fails, and a login can
+			// become late while it waits.
 			work.End()
-		case p.tooLate(ctx, cost):
+		case p.tooLate(ctx, cost, 0):
 			// A hash cannot be interrupted, and would be wasted. An error would only hasten the retry.
 			work.Abandon()
 			wait.For(ctx, forecastTime)
@@ -96,8 +118,9 @@ func (p *passwords) enter(ctx context.Context, work *turns.Work, from loginSourc
 	}
 }
 
-// tooLate reports whether a hash of the given cost is expected to end after the deadline of ctx.
-func (p *passwords) tooLate(ctx context.Context, cost int) bool {
+// tooLate reports whether a hash of the given cost is expected to leave less than margin until the
+// deadline of ctx.
+func (p *passwords) tooLate(ctx context.Context, cost int, margin time.Duration) bool {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return false
@@ -105,8 +128,10 @@ func (p *passwords) tooLate(ctx context.Context, cost int) bool {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	latest := p.hashTimes[cost]
-	return time.Since(latest.ended) < forecastTime && time.Until(deadline) < latest.took
+	if latest := p.hashTimes[cost]; time.Since(latest.ended) < forecastTime {
+		margin += latest.took
+	}
+	return time.Until(deadline) < margin
 }
 
 // noteHash records that a hash of the given cost has just ended.
@@ -116,17 +141,21 @@ func (p *passwords) noteHash(cost int, start time.Time) {
 	p.hashTimes[cost] = hashTime{took: time.Since(start), ended: time.Now()}
 }
 
-// leave ends the turn of a login. wasted is the time that was spent on a wrong password.
-func (p *passwords) leave(work *turns.Work, wasted time.Duration) {
-	if work.Caller.Client != suspectLogins {
-		wasted = 0
+// leave ends the turn of a login, whose hash has taken the given time.
+func (p *passwords) leave(work *turns.Work, took time.Duration, good bool) {
+	switch class := work.Caller.Client; {
+	case class == lateLogins:
+		work.Rest(lateRestFactor * took)
+	case class == suspectLogins && !good:
+		work.Rest(restFactor * took)
+	default:
+		work.Yield()
 	}
-	work.Rest(restFactor * wasted)
 }
 
 // place returns the place of a login in q. The connections of a client that have failed share a place,
 // so that they do not delay the client's other connections.
-func (p *passwords) place(q *turns.Queue, from loginSource) turns.Caller {
+func (p *passwords) place(q *turns.Queue, from loginSource, late bool) turns.Caller {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -138,6 +167,8 @@ func (p *passwords) place(q *turns.Queue, from loginSource) turns.Caller {
 	switch failures := p.failures[from.clientKey()].count; {
 	case failures >= freeFailures:
 		c.Client, c.Limit = suspectLogins, max(q.Slots()/2, 1)
+	case late && p.waiters > q.Slots():
+		c.Client, c.Limit = lateLogins, 1
 	case failures > 0:
 		c.Client = failedLogins
 	}

@@ -54,11 +54,11 @@ func TestCleanLoginsDoNotWaitBehindFailedLogins(t *testing.T) {
 					if order = append(order, from); err != nil {
 						t.Error(err)
 					}
-					p.leave(work, 0)
+					p.leave(work, 0, true)
 				}()
 				synctest.Wait()
 			}
-			p.leave(first, 0)
+			p.leave(first, 0, true)
 			synctest.Wait()
 			if i := slices.Index(order, clean); i < 0 || i > 3 || len(order) != len(failed)+1 || len(p.waiting) != 0 {
 				t.Errorf("%v is login %d of %d, and %d wait; want it among the first four of all", clean, i+1, len(order), len(p.waiting))
@@ -82,7 +82,7 @@ func TestSuspectsUseAFifthOfASlot(t *testing.T) {
 					hashes.Add(1)
 					<-time.After(hashTime)
 					p.note(from, "root", false, time.Now())
-					p.leave(work, hashTime)
+					p.leave(work, hashTime, false)
 				}
 			}()
 		}
@@ -92,7 +92,7 @@ func TestSuspectsUseAFifthOfASlot(t *testing.T) {
 		if must(t, err); time.Since(start) != 0 || hashes.Load() != freeFailures+1 {
 			t.Errorf("a good login waited for %v and %d hashes, want no wait and %d hashes", time.Since(start), hashes.Load(), freeFailures+1)
 		}
-		p.leave(work, 0)
+		p.leave(work, 0, true)
 		<-time.After(200 * hashTime)
 		if s := q.Stats(); hashes.Load() != freeFailures+20 || s.Running+s.Waiting != 0 {
 			t.Errorf("%d hashes, and afterward %+v; want %d and an empty queue", hashes.Load(), s, freeFailures+20)
@@ -121,7 +121,7 @@ func TestLoginsThatWaitAreBounded(t *testing.T) {
 		for _, from := range []loginSource{{"good", "1"}, {"flood", "2"}} {
 			go func() {
 				work, err := enterQueue(t.Context(), p, q, from)
-				p.leave(work, 0)
+				p.leave(work, 0, true)
 				good <- err
 			}()
 		}
@@ -131,7 +131,7 @@ func TestLoginsThatWaitAreBounded(t *testing.T) {
 		}
 		giveUp()
 		synctest.Wait()
-		p.leave(first, 0)
+		p.leave(first, 0, true)
 		must(t, errors.Join(<-good, <-good))
 	})
 }
