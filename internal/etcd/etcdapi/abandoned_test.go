@@ -77,13 +77,7 @@ func leaveWhileJoining(t *testing.T, m *member, call func(context.Context) error
 
 	// The first write of a caller without a lease grants one.
 	for granting := true; granting; {
-		var data []byte
-		testkit.Eventually(t, "the call proposes a write", func() error {
-			if data, _ = m.core.Next(1 << 20); data == nil {
-				return errors.New("no write is queued")
-			}
-			return nil
-		})
+		data := heldWrite(t, m)
 		if granting = !bytes.Contains(data, []byte("queue/")); !granting {
 			leave()
 		}
@@ -136,6 +130,62 @@ func TestCallerThatLeavesWhileJoiningBlocksNoQueue(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// heldWrite waits for the next write, and keeps it from being applied. The caller holds m.log.mu.
+func heldWrite(t *testing.T, m *member) (data []byte) {
+	testkit.Eventually(t, "a write is proposed", func() error {
+		if data, _ = m.core.Next(1 << 20); data == nil {
+			return errors.New("no write is queued")
+		}
+		return nil
+	})
+	return data
+}
+
+func TestLateRemovalOfCanceledWaiterKeepsLockOfItsRetry(t *testing.T) {
+	const own, other = 1, 2
+	m := startMember(t, memberOptions{})
+	for _, id := range []int64{own, other} {
+		_, _, err := m.core.Leases.LeaseGrant(short(t), *m.who.Load(), id, 600)
+		must(t, err)
+	}
+	locks := lockServer{API: m.api}
+	lock := func(ctx context.Context, lease int64) (*lockpb.LockResponse, error) {
+		return locks.Lock(ctx, &lockpb.LockRequest{Name: []byte("queue"), Lease: lease})
+	}
+	apply := func(data []byte) {
+		state.StampBatch(data, time.Now().UnixMilli())
+		must(t, second(m.log.applyLocked(replica.Entry{Data: data})))
+	}
+	holder, err := lock(short(t), other)
+	must(t, err)
+
+	// The waiter leaves while it joins, and the removal of its key is delayed.
+	ctx, leave := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	m.log.mu.Lock()
+	go func() { ended <- second(lock(ctx, own)) }()
+	join := heldWrite(t, m)
+	leave()
+	apply(join)
+	removal := heldWrite(t, m)
+	m.log.mu.Unlock()
+
+	must(t, second(locks.Unlock(short(t), &lockpb.UnlockRequest{Key: holder.Key})))
+	retry, err := lock(short(t), own)
+	must(t, err)
+
+	m.log.mu.Lock()
+	apply(removal)
+	m.log.mu.Unlock()
+	<-ended
+
+	got, err := m.client().Get(short(t), string(retry.Key))
+	must(t, err)
+	if got.Count != 1 {
+		t.Error("the retry was told that it holds the lock, but its key is gone")
 	}
 }
 

@@ -125,8 +125,8 @@ func (q queue) join(ctx context.Context, lease int64, value []byte, also ...stat
 		switch {
 		case p.had != nil:
 			// Another call has created the key.
-		case lease != 0 && q.mayBeFirst(ctx, p):
-			// A retry with the same lease may already have been told that it has won.
+		case lease != 0:
+			q.giveUpUnlessFirst(ctx, p)
 		default:
 			q.giveUp(ctx, p)
 		}
@@ -135,16 +135,24 @@ func (q queue) join(ctx context.Context, lease int64, value []byte, also ...stat
 	return p, nil
 }
 
-// mayBeFirst reports whether p is first in the queue, or whether that cannot be ruled out. It also
-// works after ctx is canceled.
-func (q queue) mayBeFirst(ctx context.Context, p place) bool {
-	page, err := q.read(context.WithoutCancel(ctx), q.oldest())
-	return err != nil || len(page.KVs) > 0 && page.KVs[0].CreateRevision == p.rev
-}
-
 // giveUp deletes the key of a call that has failed or was canceled.
 func (q queue) giveUp(ctx context.Context, p place) {
-	if _, err := q.leave(ctx, p.key, p.rev); err != nil {
+	_, err := q.leave(ctx, p.key, p.rev)
+	q.warnIfKept(err)
+}
+
+// giveUpUnlessFirst is like giveUp, but keeps a key that is first in the queue. A retry with the same
+// lease may already have been told that it has won. One transaction checks and deletes, because the
+// key could become first between two requests.
+func (q queue) giveUpUnlessFirst(ctx context.Context, p place) {
+	first := state.Compare{Span: q.span(), Target: state.CompareCreate, Result: state.CompareGreater, Number: p.rev - 1}
+	remove := state.Op{Txn: removal(p.key, p.rev)}
+	_, err := q.txn(context.WithoutCancel(ctx), []state.Compare{first}, nil, []state.Op{remove})
+	q.warnIfKept(err)
+}
+
+func (q queue) warnIfKept(err error) {
+	if err != nil {
 		q.a.log.Warn("failed to delete the key of a canceled lock request or candidate; it will be deleted when its lease expires", "error", err)
 	}
 }
@@ -207,8 +215,13 @@ func (q queue) follow(ctx context.Context, r watch.Request, each func(*watch.Eve
 // leave deletes the caller's key if its creation revision is still rev. The caller's context is not
 // used, because leave is also called after that context is canceled.
 func (q queue) leave(ctx context.Context, key []byte, rev int64) (*state.TxnResult, error) {
+	return q.a.core.Txn(context.WithoutCancel(ctx), q.who, removal(key, rev), false)
+}
+
+// removal returns the transaction that deletes a key if its creation revision is rev.
+func removal(key []byte, rev int64) *state.Txn {
 	del := state.Op{Delete: &state.Delete{Space: mvcc.SpaceEtcd, Span: storage.KeySpan(key)}}
-	return q.txn(context.WithoutCancel(ctx), createdAt(key, rev), []state.Op{del}, nil)
+	return &state.Txn{Space: mvcc.SpaceEtcd, Compare: createdAt(key, rev), Success: []state.Op{del}}
 }
 
 // proclaim writes value to the leader's key if the key's creation revision is unchanged.
