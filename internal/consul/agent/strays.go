@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -52,6 +53,9 @@ type Sweep struct {
 	InCharge bool
 	// Maintained reports whether gossip or Raft contact supplies the health of a node.
 	Maintained func(*catalog.Node) bool
+	// InContact has the lowercase names of the nodes whose agents call a server. They do not fail. A
+	// node that has already failed is still deregistered, because nothing else would clear its check.
+	InContact map[string]bool
 
 	servers map[string]bool          // never deregistered
 	renamed func(*catalog.Node) bool // the node's agent has another name now; may be nil
@@ -105,6 +109,9 @@ func (s *Strays) survey(ctx context.Context, view Sweep) (changes []catalog.Op, 
 			continue // An external node has no agent.
 		}
 		if view.servers[node.Name] && FromContact(checks) {
+			continue
+		}
+		if view.InContact[ascii.Lower(node.Name)] && !failed(checks) {
 			continue
 		}
 

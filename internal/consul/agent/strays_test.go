@@ -17,6 +17,8 @@ type strayLab struct {
 	*directory
 	strays Strays
 	now    time.Time
+
+	inContact map[string]bool
 }
 
 func newStrayLab(t *testing.T) *strayLab {
@@ -33,7 +35,7 @@ func (l *strayLab) restore() {
 func (l *strayLab) run(d time.Duration, inCharge bool) {
 	for range d / time.Second {
 		if l.strays.Due() {
-			view := Sweep{InCharge: inCharge, Maintained: func(*catalog.Node) bool { return false }}
+			view := Sweep{InCharge: inCharge, InContact: l.inContact, Maintained: func(*catalog.Node) bool { return false }}
 			testkit.Check(l.t, l.strays.Sweep(l.t.Context(), view))
 		}
 		l.now = l.now.Add(time.Second)
@@ -59,6 +61,27 @@ func TestRestoredNodeFailsWithinAMinute(t *testing.T) {
 	l.want(Critical)
 
 	l.run(strayDeregisterAfter-50*time.Second, true)
+	if nodes := l.look(catalog.QueryNodes, "").Nodes; len(nodes) > 0 {
+		t.Errorf("the catalog still has %+v", nodes)
+	}
+}
+
+func TestNodeFailsOnlyAfterItsAgentStopsCalling(t *testing.T) {
+	t.Parallel()
+	l := newStrayLab(t)
+	l.restore()
+
+	l.inContact = map[string]bool{"dead": true}
+	l.run(strayDeregisterAfter+time.Minute, true)
+	l.want(Passing)
+
+	l.inContact = nil
+	l.run(time.Minute, true)
+	l.want(Critical)
+
+	// Without gossip, an agent that returns gets rid of the check only by registering again.
+	l.inContact = map[string]bool{"dead": true}
+	l.run(strayDeregisterAfter, true)
 	if nodes := l.look(catalog.QueryNodes, "").Nodes; len(nodes) > 0 {
 		t.Errorf("the catalog still has %+v", nodes)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/ascii"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/caspace"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -214,6 +215,23 @@ func (c *AgentContacts) reachableHolders(ctx context.Context) (map[string]bool, 
 		delete(holders, c.holderName(m.ID))
 	}
 	return holders, err
+}
+
+// InContact returns the lowercase names of the agents from which a reachable member hears.
+func (c *AgentContacts) InContact(ctx context.Context) (map[string]bool, error) {
+	holders, err := c.reachableHolders(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	names := map[string]bool{}
+	err = c.each(ctx, func(name string, row contactRecord, _ *mvcc.KV) error {
+		if holders[row.Holder] {
+			names[ascii.Lower(name)] = true
+		}
+		return nil
+	})
+	return names, err
 }
 
 // each visits the rows in this member's local state.

@@ -128,3 +128,24 @@ func TestLostAgents(t *testing.T) {
 	h.revokeAgent("web1")
 	expect("after its revocation", 0, AgentSightings{})
 }
+
+func TestAgentIsInContactUntilItsCallsStop(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	inContact := func() bool {
+		names, err := h.AgentContacts.InContact(t.Context())
+		h.check(err)
+		return names["web1"]
+	}
+
+	signs := h.ClusterIssuers.Trusted().Signs
+	h.hear(h.agent("web1"), &signs)
+	if !inContact() {
+		t.Error("an agent that has just called is not in contact")
+	}
+
+	h.review(contactSilence+contactReview, AgentSightings{})
+	if inContact() {
+		t.Error("a silent agent is still in contact")
+	}
+}

@@ -114,8 +114,15 @@ func (d *Agent) sweepStrays(ctx context.Context, leads bool) error {
 		}
 	}
 
+	// Agents keep running if the members lose gossip, as after a failover to a standby without it.
+	inContact, err := d.Authority.AgentContacts.InContact(ctx)
+	if err != nil {
+		return err
+	}
+
 	return k.strays.Sweep(ctx, agent.Sweep{
 		InCharge:   inCharge,
+		InContact:  inContact,
 		Maintained: func(n *catalog.Node) bool { return maintained[ascii.Lower(n.Name)] },
 	})
 }
