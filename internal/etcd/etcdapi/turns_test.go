@@ -121,7 +121,8 @@ func TestExpensiveCallsWaitAndLeaveWithTheirCallers(t *testing.T) {
 	m, caller := startWithTurns(t, nil, 300, 1000)
 	for name, call := range expensiveCalls(t, m) {
 		t.Run(name, func(t *testing.T) {
-			other := turns.Begin(caller)
+			// A watch would run beside a turn of its own connection.
+			other := turns.Begin(turns.Caller{Queue: caller.Queue, Connection: "other"})
 			defer other.End()
 			must(t, other.Take(t.Context()))
 			ctx, giveUp := context.WithCancel(t.Context())
