@@ -54,6 +54,11 @@ const (
 // kvImport writes the entries from the output of `consul kv export`, and prepends prefix to each
 // key.
 func (c *consulClient) kvImport(from, prefix string, std streams) error {
+	// An export has whatever keys its store had, but an unclean prefix comes from a mistake.
+	if !consultypes.CleanKey(prefix + "key") {
+		return fmt.Errorf("-prefix %q is invalid, so nothing was written: %w", prefix, consultypes.ErrUncleanKey)
+	}
+
 	if from == "" {
 		from = "-"
 	}
@@ -79,9 +84,6 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 		if p.Key == "" {
 			return fmt.Errorf("entry %d has no key; nothing was written", i+1)
 		}
-		if key := prefix + p.Key; !consultypes.CleanKey(key) {
-			return fmt.Errorf("entry %d (%q) is invalid, so nothing was written: %w", i+1, key, consultypes.ErrUncleanKey)
-		}
 		if p.Namespace != "" && p.Namespace != "default" || p.Partition != "" && p.Partition != "default" {
 			return fmt.Errorf("%s is in namespace %q, partition %q, which requires Consul Enterprise; nothing was written", p.Key, p.Namespace, p.Partition)
 		}
@@ -103,9 +105,10 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	return nil
 }
 
-// writeEntries writes a batch of entries atomically.
+// writeEntries writes a batch of entries atomically. A single entry is written without a transaction,
+// which its value may be too large for, unless a URL cannot name its key.
 func (c *consulClient) writeEntries(pairs []exportedEntry, prefix string) error {
-	if len(pairs) == 1 {
+	if len(pairs) == 1 && consultypes.CleanKey(prefix+pairs[0].Key) {
 		q := url.Values{"flags": {strconv.FormatUint(pairs[0].Flags, 10)}}
 		return c.write(http.MethodPut, consulclient.KVPath("/"+prefix+pairs[0].Key), q, pairs[0].Value, "the agent rejected the write")
 	}
