@@ -51,6 +51,7 @@ type undoCommand struct {
 	job                  undo.Job
 	at, keyspace, from   string
 	yes, dryRun, allKeys bool
+	connection           cmdutil.Target
 
 	cmd     *cobra.Command
 	members api.Caller
@@ -77,7 +78,6 @@ type undoReport struct {
 // NewUndo returns the command `holdfast undo`.
 func NewUndo() *cobra.Command {
 	var u undoCommand
-	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "undo", Short: "Bring back the keys of a prefix from an earlier time", Args: cobra.NoArgs, Long: undoHelp,
 		Example: `  holdfast undo --prefix /shop/ --at "10m ago"
@@ -95,7 +95,7 @@ func NewUndo() *cobra.Command {
 			if err := u.checkFlags(); err != nil {
 				return err
 			}
-			if u.members, err = t.Client(); err != nil {
+			if u.members, err = u.connection.Client(); err != nil {
 				return err
 			}
 			if err = u.run(cmd.Context()); err != nil && cmd.Context().Err() != nil && u.report.Written == nil {
@@ -120,8 +120,8 @@ func NewUndo() *cobra.Command {
 	f.StringVar(&u.history, "history", "", "ID of a backup history from \"holdfast backup list\", also from before a restore or failover (default: the history that contains the point in time)")
 	u.KeyFlags.AddFlags(cmd)
 	cmdutil.AddResultFlag(cmd)
-	t.AddFlags(cmd)
-	t.AddUserFlag(cmd)
+	u.connection.AddFlags(cmd)
+	u.connection.AddUserFlag(cmd)
 	f.Lookup("user").Usage = strings.Replace(f.Lookup("user").Usage, " with the root role", "", 1)
 	return cmd
 }

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -82,21 +83,62 @@ func (u *undoCommand) printUnmatched(w io.Writer) {
 	for _, s := range u.plan.Unmatched {
 		fmt.Fprintf(w, "No key matches %s, then or now.\n", describeSelectors(s))
 	}
-	if len(u.plan.Unmatched) > 0 {
-		fmt.Fprintln(w, "To list the keys, run:", u.listCommand())
+	if len(u.plan.Unmatched) == 0 {
+		return
+	}
+
+	command := u.listEtcdCommand()
+	if u.report.Keyspace == admintypes.KeyspaceConsulKV {
+		command = u.listConsulCommand()
+	}
+	if command != nil {
+		fmt.Fprintln(w, "To list the keys, run:", shell.Join(command...))
 	}
 }
 
-// listCommand returns the command that shows the real names of the keys.
-func (u *undoCommand) listCommand() string {
-	if u.report.Keyspace == admintypes.KeyspaceConsulKV {
-		return `holdfast consul kv get -keys -separator ""`
-	}
-	command := `holdfast ctl get "" --prefix --keys-only`
+// listEtcdCommand returns the command that shows the real names of the keys, in the same cluster. It has
+// no password.
+func (u *undoCommand) listEtcdCommand() []string {
+	c := &u.connection
+	words := appendFlag([]string{"holdfast", "ctl"}, "--context", c.Context)
+	words = append(words, "get", "", "--prefix", "--keys-only")
 	if u.report.Source == "history" {
-		command += fmt.Sprint(" --rev ", u.report.Revision)
+		words = append(words, "--rev", fmt.Sprint(u.report.Revision))
 	}
-	return command
+
+	user, _, _ := c.Login() // The command has logged in, so the flag is valid.
+	words = appendFlag(words, "--endpoints", c.Endpoints)
+	words = appendFlag(words, "--cacert", c.CAFile)
+	words = appendFlag(words, "--cert", c.CertFile)
+	words = appendFlag(words, "--key", c.KeyFile)
+	return appendFlag(words, "--user", user)
+}
+
+// listConsulCommand is like listEtcdCommand, for Consul KV. It returns nil if the address of the Consul
+// API is unknown.
+func (u *undoCommand) listConsulCommand() []string {
+	c := u.connection.WithEnvironment()
+	words := []string{"holdfast", "consul", "kv", "get", "-keys", "-recurse"}
+	if c.Endpoints == "" {
+		return append(words, "-context", cmp.Or(c.Context, "current"))
+	}
+	if u.point.Other != "" { // `holdfast server` has another port for the Consul API.
+		return nil
+	}
+
+	address, _, _ := strings.Cut(c.Endpoints, ",")
+	words = append(words, "-http-addr", address)
+	words = appendFlag(words, "-ca-file", c.CAFile)
+	words = appendFlag(words, "-client-cert", c.CertFile)
+	return appendFlag(words, "-client-key", c.KeyFile)
+}
+
+// appendFlag appends a flag to a command, unless its value is empty.
+func appendFlag(words []string, name, value string) []string {
+	if value == "" {
+		return words
+	}
+	return append(words, name, value)
 }
 
 // nothingMatches returns the error of an undo that has selected no key at all.

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup/undo"
 )
@@ -58,5 +60,33 @@ func TestInterruptedUndoPrintsTheCommandThatFinishes(t *testing.T) {
 	want := "holdfast undo --at 7 --keep-after 9 --prefix 'a b,c' --exact-key z --prefix a/ --client-cert c.pem --revert-changed --user root --yes\n"
 	if err == nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got %q and the error %v, want an error and the command %q", out.String(), err, want)
+	}
+}
+
+func TestCommandThatListsTheKeysReachesTheSameCluster(t *testing.T) {
+	t.Parallel()
+	const etcd, consul = admintypes.KeyspaceEtcd, admintypes.KeyspaceConsulKV
+	for _, c := range []struct{ keyspace, other, flags, want string }{
+		{etcd, consul, "--context b", "holdfast ctl --context b get '' --prefix --keys-only --rev 7"},
+		{etcd, "", "--endpoints https://b --cert c --key k --user root:secret",
+			"holdfast ctl get '' --prefix --keys-only --rev 7 --endpoints https://b --cert c --key k --user root"},
+		{consul, etcd, "--context b", "holdfast consul kv get -keys -recurse -context b"},
+		{consul, etcd, "--endpoints https://b", ""},
+		{consul, "", "--endpoints https://b,https://c --cacert ca", "holdfast consul kv get -keys -recurse -http-addr https://b -ca-file ca"},
+	} {
+		u := undoCommand{cmd: new(cobra.Command), report: undoReport{Keyspace: c.keyspace, Source: "history", Revision: 7}}
+		u.point.Other = c.other
+		u.plan.Unmatched = []undo.Selector{{Key: "a/"}}
+		u.connection.AddFlags(u.cmd)
+		u.connection.AddUserFlag(u.cmd)
+		if err := u.cmd.ParseFlags(strings.Fields(c.flags)); err != nil {
+			t.Fatal(err)
+		}
+
+		var out strings.Builder
+		u.printUnmatched(&out)
+		if _, got, _ := strings.Cut(strings.TrimSpace(out.String()), "run: "); got != c.want {
+			t.Errorf("%s with %s: got the command %q, want %q", c.keyspace, c.flags, got, c.want)
+		}
 	}
 }
