@@ -106,6 +106,9 @@ type UndoWrite struct {
 	UndoScope
 	Since   int64        `json:"since"` // a key that was written or deleted after this revision is skipped
 	Changes []UndoChange `json:"changes"`
+	// Planned is the logical size of all keys that the undo is going to write. If they do not fit into
+	// the store's quota, the request changes nothing.
+	Planned int64 `json:"planned,omitempty"`
 }
 
 // UndoChange writes or deletes a key, if the key's revision is still Modified.

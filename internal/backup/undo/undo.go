@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
 // batchBytes is the size of keys and values above which a change starts a new request.
@@ -36,6 +37,8 @@ type Job struct {
 
 	Write    func(context.Context, admintypes.UndoWrite) (admintypes.UndoResult, error)
 	Progress func(keys int64) // called with the number of keys just compared
+
+	planned int64 // the size that Preview has found, until the first request has announced it
 }
 
 // Differences counts the keys by what has happened to them.
@@ -60,9 +63,13 @@ type Plan struct {
 // may have meant to write.
 func (j *Job) Preview(ctx context.Context) (Plan, error) {
 	var plan Plan
+	j.planned = 0
 	for i, s := range j.Selectors {
-		matched, err := j.compare(ctx, i, &plan.Found, func(admintypes.UndoChange) error {
+		matched, err := j.compare(ctx, i, &plan.Found, func(c admintypes.UndoChange) error {
 			plan.Writes++
+			if !c.Delete {
+				j.planned += mvcc.VersionBytes(c.Key, len(c.Value))
+			}
 			return nil
 		})
 		if err != nil {
@@ -230,10 +237,12 @@ func (b *batch) flush(ctx context.Context) error {
 	if len(b.changes) == 0 {
 		return nil
 	}
-	r, err := b.job.Write(ctx, admintypes.UndoWrite{UndoScope: b.scope, Since: b.job.Since, Changes: b.changes})
+	r, err := b.job.Write(ctx, admintypes.UndoWrite{UndoScope: b.scope, Since: b.job.Since, Changes: b.changes, Planned: b.job.planned})
 	if err != nil {
 		return err
 	}
+	b.job.planned = 0
+
 	b.total.Restored += r.Restored
 	b.total.Reverted += r.Reverted
 	b.total.Deleted += r.Deleted

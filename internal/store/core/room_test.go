@@ -312,3 +312,22 @@ func TestUndoWritesIntoAStoreThatIsFullOfHistory(t *testing.T) {
 		t.Errorf("got %+v (%v), want one restored key", result, err)
 	}
 }
+
+func TestUndoThatCannotFinishLeavesRoomForItsHistory(t *testing.T) {
+	t.Parallel()
+	m := start(t, serverDefaults)
+	for i := range 55 {
+		must(t, m.tryPut(fmt.Sprintf("a/%02d", i), 1000))
+	}
+	deleted := m.del("a/", "a0")
+	m.mustHold(deleted - 1)
+
+	first := admintypes.UndoChange{Key: []byte("a/00"), Value: make([]byte, 1000)}
+	w := admintypes.UndoWrite{UndoScope: undoScope("a/"), Since: deleted, Changes: []admintypes.UndoChange{first}, Planned: 55_000}
+	result, err := UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, w)
+
+	want(t, err, state.ErrNoSpace)
+	if result.Restored != 0 {
+		t.Errorf("got %+v, want no write", result)
+	}
+}

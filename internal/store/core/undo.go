@@ -175,6 +175,9 @@ func (u Undo) Write(ctx context.Context, who policy.Principal, space mvcc.SpaceI
 	r.Conflicts = int64(len(w.Changes) - len(unchanged))
 
 	if space == mvcc.SpaceEtcd {
+		if err := u.checkPlan(w.Planned); err != nil {
+			return r, err
+		}
 		err = u.writeEtcd(ctx, who, unchanged, &r)
 		return r, err
 	}
@@ -300,6 +303,26 @@ func (u Undo) commitEtcd(ctx context.Context, who policy.Principal, c admintypes
 		return errUndoConflict
 	}
 	return err
+}
+
+// checkPlan refuses an undo that would stop halfway. The store would then be full, and the next write
+// of any application would compact the history that has the remaining keys.
+func (u Undo) checkPlan(size int64) error {
+	quota := u.c.limits.QuotaBytes
+	if quota < 0 || size <= 0 {
+		return nil
+	}
+	if err := u.checkRoom(min(size, quota)); err != nil {
+		return err
+	}
+
+	g := u.c.acquire()
+	defer g.release()
+	kept := g.machine.Space(mvcc.SpaceEtcd).Bytes() - u.c.quota.reclaimable(g.machine, u.c.clock())
+	if kept+size > quota {
+		return state.ErrNoSpace.WithHint("the keys do not fit beside the history that the undo reads; raise limits.quota-bytes to at least %d", kept+size+quota/20)
+	}
+	return nil
 }
 
 // checkRoom keeps an undo from filling the store, which would stop the writes of all applications.
