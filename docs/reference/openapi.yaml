@@ -2975,6 +2975,7 @@ components:
         changes: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UndoChange'}}
         exact: {type: boolean, description: selects only the key that equals Prefix.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
+        planned: {type: integer, format: int64, description: 'Planned is the logical size of all keys that the undo is going to write. If they do not fit into the store''s quota, the request changes nothing.'}
         prefix: {type: string, format: byte}
         since: {type: integer, format: int64, description: a key that was written or deleted after this revision is skipped.}
     admin.UpgradeInfo:
