@@ -21,6 +21,9 @@ const blobGarbage = 0.25
 // overdueGarbage is the ratio of deleted to live values above which those rewrites are overdue.
 const overdueGarbage = 0.4
 
+// copyGarbage replaces overdueGarbage while compactions are about to copy values, which needs the space.
+const copyGarbage = 0.15
+
 // never is a limit of the value separation policy that is not reached.
 const never = 1 << 30
 
@@ -36,6 +39,7 @@ const (
 type blobFiles struct {
 	enabled    atomic.Bool
 	overdue    atomic.Bool   // the last result of Engine.rewritesOverdue
+	copyIsDue  atomic.Bool   // the last result of layout.copyIsDue
 	reclaiming atomic.Int32  // number of Compact calls in progress
 	merging    atomic.Int32  // number of those calls that have the space to copy all values
 	input      atomic.Uint64 // number of the file that is being rewritten; there is at most one
@@ -68,6 +72,10 @@ func (b *blobFiles) policy() pebble.ValueSeparationPolicy {
 	p := pebble.ValueSeparationPolicy{
 		Enabled: b.enabled.Load(), MinimumSize: MaxInlineValue + 1, TargetGarbageRatio: blobGarbage,
 		MaxBlobReferenceDepth: blobDepth,
+	}
+	if b.copyIsDue.Load() {
+		// Rewrites must go below the limit, which would otherwise keep the copy from starting.
+		p.TargetGarbageRatio = copyGarbage / 2
 	}
 	if b.reclaiming.Load() > 0 {
 		p.TargetGarbageRatio = 0
@@ -117,6 +125,9 @@ func (e *Engine) rewritesOverdue() bool {
 	m := dbOf(e).Metrics().BlobFiles
 	garbage := m.ValueSize - min(m.ValueSize, m.ReferencedValueSize)
 	limit := max(uint64(overdueGarbage*float64(m.ReferencedValueSize)), uint64(stopMemTables*e.memTableBytes))
+	if e.blobs.copyIsDue.Load() {
+		limit = uint64(copyGarbage * float64(m.ReferencedValueSize))
+	}
 	overdue := garbage > 0 && e.blobs.reclaiming.Load() > 0 || garbage > limit
 	e.blobs.overdue.Store(overdue)
 	return overdue

@@ -20,6 +20,8 @@ type table struct {
 	size           int64
 	first, last    []byte
 	oldest, newest pebble.SeqNum
+	blobBytes      int64 // size of its values in blob files
+	blobDepth      int   // see the constant blobDepth
 }
 
 func (t table) span() Span { return Span{Start: t.first, End: KeySpan(t.last).End} }
@@ -38,10 +40,17 @@ func withLayout(db *pebble.DB, use func(layout)) error {
 			l, live := layout{make([][]table, len(version.Levels)), map[uint64]int64{}}, map[uint64]int64{}
 			for i, level := range version.Levels {
 				for t := range level.All() {
-					l.levels[i] = append(l.levels[i], table{uint64(t.TableBacking.DiskFileNum), int64(t.Size), t.Smallest().UserKey, t.Largest().UserKey, t.SmallestSeqNum, t.LargestSeqNum})
+					described := table{
+						number: uint64(t.TableBacking.DiskFileNum), size: int64(t.Size),
+						first: t.Smallest().UserKey, last: t.Largest().UserKey,
+						oldest: t.SmallestSeqNum, newest: t.LargestSeqNum,
+						blobDepth: int(t.BlobReferenceDepth),
+					}
 					for _, ref := range t.BlobReferences {
 						live[uint64(ref.FileID)] += int64(ref.ValueSize)
+						described.blobBytes += int64(ref.ValueSize)
 					}
+					l.levels[i] = append(l.levels[i], described)
 				}
 			}
 			for file := range version.BlobFiles.All() {
@@ -121,6 +130,16 @@ func (e *Engine) spanPolicy(start []byte) (_ pebble.SpanPolicy, fence []byte, _ 
 	if i := slices.IndexFunc(e.fences, func(f []byte) bool { return bytes.Compare(f, start) > 0 }); i >= 0 && l.tableBytes() >= largeStoreBytes {
 		fence = e.fences[i]
 	}
+
+	copyIsDue := l.copyIsDue()
+	e.blobs.copyIsDue.Store(copyIsDue)
+	if copyIsDue {
+		next := l.copyFence(start)
+		if next != nil && (fence == nil || bytes.Compare(next, fence) < 0) {
+			fence = next
+		}
+	}
+
 	if !e.tight() {
 		return policy, fence, nil
 	}
@@ -136,4 +155,49 @@ func (e *Engine) spanPolicy(start []byte) (_ pebble.SpanPolicy, fence []byte, _ 
 		}
 	}
 	return policy, fence, nil
+}
+
+const (
+	// copyPieces is the most pieces into which copyFence divides the values.
+	copyPieces = 6
+	// copyNoticeDepth is the depth from which tables end at those fences. The tables that were written
+	// before have reached the last level by the time that the depth is blobDepth.
+	copyNoticeDepth = blobDepth - 25
+	// piecewiseBytes is the size of the values from which no compaction covers a large share of them.
+	piecewiseBytes = 2 << 30
+)
+
+// blobTotals returns the size and the greatest depth of the last level's values in blob files.
+func (l layout) blobTotals() (size int64, depth int) {
+	if len(l.levels) == 0 {
+		return 0, 0
+	}
+	for _, t := range l.levels[len(l.levels)-1] {
+		size += t.blobBytes
+		depth = max(depth, t.blobDepth)
+	}
+	return size, depth
+}
+
+// copyIsDue reports whether compactions are about to copy the values of a small store into new blob
+// files. One compaction would cover all of them, and store them twice until it ends.
+func (l layout) copyIsDue() bool {
+	size, depth := l.blobTotals()
+	return depth >= copyNoticeDepth && size < piecewiseBytes
+}
+
+// copyFence returns the first key after start at which a piece of the values begins, or nil.
+func (l layout) copyFence(start []byte) []byte {
+	total, _ := l.blobTotals()
+	var piece int64
+	for _, t := range l.levels[len(l.levels)-1] {
+		if piece >= total/copyPieces {
+			if bytes.Compare(t.first, start) > 0 {
+				return t.first
+			}
+			piece = 0
+		}
+		piece += t.blobBytes
+	}
+	return nil
 }

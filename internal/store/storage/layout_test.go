@@ -57,3 +57,30 @@ func TestLayoutOfLoadedStore(t *testing.T) {
 		}
 	}
 }
+
+func TestValuesOfASmallStoreAreCopiedInPieces(t *testing.T) {
+	t.Parallel()
+	store := func(tableBytes int64, depth int) layout {
+		var last []table
+		for first := byte('a'); first < 'a'+2*copyPieces; first++ {
+			last = append(last, table{first: []byte{first}, blobBytes: tableBytes, blobDepth: depth})
+		}
+		return layout{levels: [][]table{nil, last}}
+	}
+
+	if store(16<<20, copyNoticeDepth-1).copyIsDue() || store(piecewiseBytes, blobDepth).copyIsDue() || (layout{}).copyIsDue() {
+		t.Error("a copy is due in a shallow, a large or an empty store")
+	}
+	small := store(16<<20, copyNoticeDepth)
+	if !small.copyIsDue() {
+		t.Fatal("no copy is due in a small and deep store")
+	}
+
+	var fences string
+	for fence := small.copyFence(nil); fence != nil; fence = small.copyFence(fence) {
+		fences += string(fence)
+	}
+	if want := "cegik"; fences != want {
+		t.Errorf("the fences are %q, want %q", fences, want)
+	}
+}
