@@ -18,7 +18,7 @@ import (
 func NewAgent(c *config.Config, api http.Handler) http.Handler {
 	base, consul := c.Consul.Console, backend.NewInProcess(api)
 	site := web.New(web.Options{
-		Base: base, Sections: agentSections(), Agent: true, Writable: true, Name: c.Consul.Datacenter,
+		Base: base, Sections: agentSections(), Needs: needs(), Agent: true, Writable: true, Name: c.Consul.Datacenter,
 		Connect: func(r *http.Request) (*backend.Cluster, consulclient.Client, bool) {
 			return nil, consul.For(r), true
 		},

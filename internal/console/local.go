@@ -53,7 +53,7 @@ func Listen(o LocalOptions) (*Local, error) {
 	}
 	l := &Local{listener: listener, signedIn: o.SignedIn}
 	l.site = web.New(web.Options{
-		Base: "/", Sections: allSections(), Writable: o.Writable, Name: o.Name, ClusterID: o.ClusterID, Flags: o.Flags,
+		Base: "/", Sections: allSections(), Needs: needs(), Writable: o.Writable, Name: o.Name, ClusterID: o.ClusterID, Flags: o.Flags,
 		Connect: func(r *http.Request) (*backend.Cluster, consulclient.Client, bool) {
 			secret := r.Header.Get(sessionHeader)
 			// Another port can set further cookies with the same name.

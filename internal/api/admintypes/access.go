@@ -189,6 +189,22 @@ type AccessSelf struct {
 	AuthEnabled *bool     `json:"authEnabled,omitempty"` // whether etcd's user authentication is enabled
 	User        *EtcdUser `json:"etcdUser,omitempty"`    // the etcd user that the caller acts as
 	Actions     []string  `json:"actions,omitempty"`     // the administrative actions that the caller may perform
+
+	// Keys is nil if the member runs a release that does not report it.
+	Keys *KeyAccess `json:"keys,omitempty"`
+}
+
+// KeyAccess lists the etcd keys that a caller may read and write. A request is permitted if one
+// range contains it.
+type KeyAccess struct {
+	Read  []KeyRange `json:"read,omitempty"`
+	Write []KeyRange `json:"write,omitempty"`
+}
+
+// KeyRange consists of the keys from Start up to, but not including, End.
+type KeyRange struct {
+	Start []byte `json:"start,omitempty"`
+	End   []byte `json:"end,omitempty"` // absent if the range has no upper bound
 }
 
 // AccessAdd is the request to add a subject or, under `holdfast etcd`, a user. Repeating the

@@ -14,6 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/web"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // tokenKind is a kind of credential other than a certificate.
@@ -57,7 +59,19 @@ func serial(id string) string { return path.Base(id) }
 // token is a credential and its kind.
 type token struct {
 	pkitypes.Credential
-	Is tokenKind
+	Is        tokenKind
+	Permitted bool // the user may revoke it
+}
+
+func newToken(r *web.Request, c pkitypes.Credential, k tokenKind) token {
+	right := authority.RevocationRight(c.Authority)
+	switch k.Kind {
+	case "join-token", pkitypes.KindJoinSecret:
+		right = policy.JoinManage
+	case admintypes.KindConsulToken:
+		right = policy.AccessManage
+	}
+	return token{Credential: c, Is: k, Permitted: r.MayDo(right)}
 }
 
 // maxTokens is the number of credentials of one kind after which the list stops reading.
@@ -95,7 +109,7 @@ func readTokens(ctx context.Context, r *web.Request, k tokenKind, filter string)
 			return false
 		}
 		if contains(filter, c.ID, c.Subject, c.Authority, c.By, k.Name) {
-			t.matches = append(t.matches, token{c, k})
+			t.matches = append(t.matches, newToken(r, c, k))
 		}
 		return true
 	})
@@ -147,7 +161,7 @@ func findToken(ctx context.Context, r *web.Request) (found *token, err error) {
 		}
 		_, err = eachCredential(ctx, r, k.Kind, func(c pkitypes.Credential) bool {
 			if c.ID == r.Form.Get("id") {
-				found = &token{c, k}
+				found = new(newToken(r, c, k))
 			}
 			return found == nil
 		})

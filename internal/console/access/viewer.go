@@ -15,6 +15,7 @@ import (
 // viewer is the console's user, as the cluster sees it.
 type viewer struct {
 	admintypes.AccessSelf
+	MayList bool // the user may read the permissions of others
 
 	// The remaining fields are set only for a Consul agent.
 	ACLsOff bool
@@ -45,6 +46,9 @@ func (v viewer) Tabs() []tab {
 	case v.Consul():
 		tabs = []tab{{"Tokens", "access"}, {"Policies", "access/policies"}, {"Roles", "access/roles"}}
 	}
+	if !v.MayList {
+		tabs = tabs[1:] // The first tab has the address of the section, which every user is offered.
+	}
 	return append(tabs, tab{"Can X do Y?", "access/check"}, tab{"Your access", "access/self"})
 }
 
@@ -72,6 +76,11 @@ func byMode(member, consul handler) web.Handler {
 			return web.View{}, errOtherMode
 		case v.ACLsOff:
 			return web.View{Template: "acls-off", Title: "Access"}, nil
+		}
+
+		v.MayList = r.Offers("access/check")
+		if r.URL.Path == "/access" && !v.MayList {
+			return web.View{Redirect: "access/self"}, nil
 		}
 		return h(ctx, r, v)
 	}

@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/console/web"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -16,6 +17,8 @@ type showPage struct {
 	pkitypes.CertificateDetails
 	Encoded encoded
 	Open    openConnections
+	// MayRevoke reports whether the user may revoke the certificate. Other users may see a preview.
+	MayRevoke bool
 }
 
 // encoded holds the facts that only the certificate itself contains.
@@ -70,6 +73,7 @@ func show(r *web.Request) (web.View, error) {
 		return web.View{}, err
 	}
 	p.Encoded, p.Open = encodedOf(p.PEM), connectionsOf(ctx, r, p.ListedCertificate)
+	p.MayRevoke = r.MayDo(authority.RevocationRight(p.Authority))
 	v := web.View{Template: "certificate", Title: nameOf(p.ListedCertificate), Data: p, Refresh: refreshIdle}
 	if p.Indexing != nil {
 		v.Refresh = refreshIndex

@@ -23,6 +23,9 @@
 //	                    invalid JSON. With the value "unsaved", the initial text is a change too.
 //	data-shortcut="/"   Focuses the element when the key is pressed.
 //
+// Templates do not check permissions. Options.Needs says what each address needs, and the site
+// removes or disables the links, buttons and forms of a rendered view that the user may not use.
+//
 // An element with an id is matched by that id when a view is refreshed. The content security policy
 // forbids inline scripts and style attributes. URLs are relative to the console's root; the template
 // function link builds them.

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/consulclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/backend"
@@ -47,6 +48,10 @@ type Request struct {
 	Consul  consulclient.Client
 	// Location is the time zone of the browser.
 	Location *time.Location
+
+	site      *Site
+	described *admintypes.AccessSelf // see self
+	rejected  bool                   // the Consul API has refused the user's token
 }
 
 // Timeouts of a Handler. MaxWait leaves time to render the view.

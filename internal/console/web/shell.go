@@ -1,6 +1,10 @@
 package web
 
-import "html/template"
+import (
+	"html/template"
+	"net/http"
+	"time"
+)
 
 // shellData is the data of the template "shell". It must not contain anything from the cluster,
 // because the shell is served without authentication.
@@ -27,6 +31,60 @@ func newShell(o Options) shellData {
 		}
 	}
 	return d
+}
+
+// Delays until the navigation follows a change of permissions.
+const (
+	navigationRefresh = 10 * time.Second
+	rejectedRefresh   = time.Minute // each use of an invalid token is an audit event
+)
+
+// entry is a link of the navigation, as one user sees it.
+type entry struct {
+	Path    string
+	Offered bool
+}
+
+// navigation returns the entries of the navigation in their order.
+func (s *Site) navigation(r *Request) []entry {
+	var addresses []address
+	for _, section := range s.o.Sections {
+		for _, l := range section.Links {
+			addresses = append(addresses, address{http.MethodGet, l.Path})
+		}
+	}
+
+	reasons := r.beyond(addresses)
+	entries := make([]entry, len(addresses))
+	for i, a := range addresses {
+		entries[i] = entry{Path: a.url, Offered: reasons[a] == ""}
+	}
+	return entries
+}
+
+// home leads to the first page that the user may use, or else to the first page.
+func (s *Site) home(r *Request) (View, error) {
+	entries := s.navigation(r)
+	for _, e := range entries {
+		if e.Offered {
+			return View{Redirect: e.Path}, nil
+		}
+	}
+	return View{Redirect: entries[0].Path}, nil
+}
+
+// identity serves the parts of the shell that depend on the user.
+func (s *Site) identity(r *Request) (View, error) {
+	data := struct {
+		Options
+		Entries []entry
+	}{s.o, s.navigation(r)}
+
+	v := View{Template: "identity", Data: data, Refresh: navigationRefresh}
+	if r.rejected {
+		v.Refresh = rejectedRefresh
+	}
+	return v, nil
 }
 
 // icons maps names to the outlines of icons on a grid of 16 by 16.

@@ -25,6 +25,8 @@ type Options struct {
 	// Base is the path of the console's root. It begins and ends with a slash.
 	Base     string
 	Sections []Section
+	// Needs determines which links, buttons and forms a user is offered.
+	Needs Needs
 	// Agent selects the console of a Consul agent, whose users enter an ACL token.
 	Agent bool
 	// Writable allows POST requests.
@@ -64,6 +66,7 @@ type Site struct {
 	routes *http.ServeMux
 	assets map[string]asset
 	shell  []byte
+	self   selfCache
 	// Bytes of large forms in progress. Anonymous senders cannot use up the budget of known users.
 	known, anonymous atomic.Int64
 }
@@ -78,8 +81,8 @@ func New(o Options) *Site {
 			s.route(pattern, t, h)
 		}
 	}
-	s.route("GET /{$}", s.common, func(*Request) (View, error) { return View{Redirect: o.Sections[0].Links[0].Path}, nil })
-	s.route("GET /identity", s.common, func(*Request) (View, error) { return View{Template: "identity", Data: o}, nil })
+	s.route("GET /{$}", s.common, s.home)
+	s.route("GET /identity", s.common, s.identity)
 	s.route("/", s.common, func(*Request) (View, error) {
 		return View{}, NotFound("there is no page at this address", "choose a page from the navigation")
 	})
@@ -154,17 +157,24 @@ func (s *Site) route(pattern string, t *template.Template, h Handler) {
 	s.routes.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		cluster, consul, ok := s.o.Connect(r)
 		if !ok {
-			s.send(w, http.StatusUnauthorized, "signed-out", s.common, View{Template: "signed-out", Title: "Sign in"})
+			s.sendCommon(w, http.StatusUnauthorized, "signed-out", View{Template: "signed-out", Title: "Sign in"})
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
-		v, err := s.call(w, &Request{Request: r.WithContext(ctx), Cluster: cluster, Consul: consul, Location: location(r.Header)}, h)
+		request := &Request{Request: r.WithContext(ctx), Cluster: cluster, Consul: consul, Location: location(r.Header), site: s}
+		v, err := s.call(w, request, h)
 		if err != nil {
 			s.fail(w, err)
 			return
 		}
-		s.send(w, http.StatusOK, "ok", t, v)
+
+		html, err := render(t, v)
+		if err != nil {
+			s.fail(w, err)
+			return
+		}
+		send(w, http.StatusOK, "ok", request.restrict(html), v)
 	})
 }
 
@@ -215,17 +225,31 @@ func (b *meteredBody) Read(p []byte) (int, error) {
 
 func (s *Site) fail(w http.ResponseWriter, err error) {
 	p := ProblemOf(err)
-	s.send(w, p.status, p.State, s.common, View{Template: "problem", Title: p.Title, Data: p})
+	s.sendCommon(w, p.status, p.State, View{Template: "problem", Title: p.Title, Data: p})
 }
 
-func (s *Site) send(w http.ResponseWriter, status int, state string, t *template.Template, v View) {
-	var html strings.Builder
-	if v.Template != "" {
-		if err := t.ExecuteTemplate(&html, v.Template, v.Data); err != nil {
-			s.fail(w, fmt.Errorf("cannot render the page: %w", err))
-			return
-		}
+// sendCommon sends a view that belongs to no section, and offers nothing.
+func (s *Site) sendCommon(w http.ResponseWriter, status int, state string, v View) {
+	html, err := render(s.common, v)
+	if err != nil {
+		s.fail(w, err)
+		return
 	}
+	send(w, status, state, html, v)
+}
+
+func render(t *template.Template, v View) (string, error) {
+	if v.Template == "" {
+		return "", nil
+	}
+	var html strings.Builder
+	if err := t.ExecuteTemplate(&html, v.Template, v.Data); err != nil {
+		return "", fmt.Errorf("cannot render the page: %w", err)
+	}
+	return html.String(), nil
+}
+
+func send(w http.ResponseWriter, status int, state, html string, v View) {
 	// A client that does not read must not keep the reply in memory.
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(requestTimeout))
 	w.Header().Set("Content-Type", "application/json")
@@ -233,7 +257,7 @@ func (s *Site) send(w http.ResponseWriter, status int, state string, t *template
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	enc.Encode(reply{
-		State: state, HTML: html.String(), Title: Text(v.Title), Refresh: v.Refresh.Milliseconds(),
+		State: state, HTML: html, Title: Text(v.Title), Refresh: v.Refresh.Milliseconds(),
 		Next: v.Next, Redirect: v.Redirect, Notice: Text(v.Notice), File: v.File,
 	})
 }

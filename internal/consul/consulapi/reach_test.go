@@ -39,7 +39,7 @@ func reaches() map[string]reach {
 			GET:health/node/ GET:health/checks/ GET:health/state/ GET:health/service/ GET:holdfast/services GET:holdfast/locks GET,PUT:snapshot *:acl/
 			GET,POST,PUT,DELETE:operator/keyring GET,PUT:operator/tls GET:operator/raft/configuration DELETE:operator/raft/peer POST:operator/raft/transfer-leader
 			GET,PUT:operator/autopilot/configuration GET:operator/autopilot/health GET:operator/autopilot/state GET:coordinate/nodes`,
-		decidedByServers: `PUT:event/fire/ GET:event/list GET:agent/members PUT:agent/join/ PUT:agent/force-leave/ PUT:agent/maintenance
+		decidedByServers: `GET:holdfast/permitted PUT:event/fire/ GET:event/list GET:agent/members PUT:agent/join/ PUT:agent/force-leave/ PUT:agent/maintenance
 			PUT:agent/service/register PUT:agent/service/deregister/ PUT:agent/service/maintenance/ PUT:agent/check/register PUT:agent/check/deregister/
 			PUT:agent/check/pass/ PUT:agent/check/warn/ PUT:agent/check/fail/ PUT:agent/check/update/`,
 		thisAgent: `GET:agent/self GET:agent/metrics PUT:agent/leave PUT:agent/reload PUT:agent/token/ GET:agent/services GET:agent/service/ GET:agent/checks

@@ -47,6 +47,7 @@ func (a *API) routes() {
 
 	a.on(get, "/v1/holdfast/services", (*call).serviceSummaries)
 	a.on(get, "/v1/holdfast/locks", (*call).locks)
+	a.on(get, "/v1/holdfast/permitted", shared((*call).permitted))
 
 	a.on(get, "/v1/status/leader", (*call).statusLeader)
 	a.on(get, "/v1/status/peers", (*call).statusPeers)

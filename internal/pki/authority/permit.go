@@ -56,6 +56,9 @@ func rightOn(right policy.Action, name string) policy.Action {
 	return right
 }
 
+// RevocationRight returns the permission to revoke the certificates and grants of a CA.
+func RevocationRight(name string) policy.Action { return rightOn(policy.CARevoke, name) }
+
 // isBuiltinName reports whether name refers to any generation of a built-in issuer or root.
 func isBuiltinName(name string) bool {
 	name, _, _ = strings.Cut(name, ".")

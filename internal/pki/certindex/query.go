@@ -186,6 +186,10 @@ func (q Query) Matches(c pkitypes.ListedCertificate) bool {
 }
 
 func (q Query) matches(serial, text string) bool {
+	// A wildcard covers one label, so a search for a host also finds the wildcard of its domain.
+	if _, domain, _ := strings.Cut(q.text, "."); domain != "" && strings.Contains(text, "*."+domain) {
+		return true
+	}
 	return strings.Contains(text, q.text) || serial == q.serial || len(q.serial) >= minSerialPrefix && strings.HasPrefix(serial, q.serial)
 }
 

@@ -115,6 +115,14 @@ func (s *Service) Self(ctx context.Context, who policy.Principal) (*admintypes.A
 	if _, exists := now.users.User(who.User()); exists && may(policy.UserRead, who.User()) {
 		out.User = describeUser(now.users, who.User())
 	}
+
+	ranges := func(verb policy.Verb) (all []admintypes.KeyRange) {
+		for _, span := range policy.EtcdSpans(&now.view, &who, verb) {
+			all = append(all, admintypes.KeyRange(span))
+		}
+		return all
+	}
+	out.Keys = &admintypes.KeyAccess{Read: ranges(policy.Read), Write: ranges(policy.Write)}
 	return out, nil
 }
 
