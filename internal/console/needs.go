@@ -74,9 +74,9 @@ func needs() web.Needs {
 		for _, page := range []string{"edit", "edit/", "delete", "restore", "folder/delete"} {
 			n["GET "+path+"/"+page] = keyOrPrefix(write, space, every)
 		}
-		n["GET "+path+"/new"] = named(write, space, some, "prefix")
+		n["GET "+path+"/new"] = create(space, "prefix")
 		n["POST "+path+"/"] = keyOrPrefix(write, space, every)
-		n["POST "+path+"/edit"] = named(write, space, some, "key") // A new key's address names only its folder.
+		n["POST "+path+"/edit"] = create(space, "key") // A new key's address names only its folder.
 	}
 	return n
 }
@@ -111,6 +111,19 @@ func keyOrPrefix(verb policy.Verb, space policy.Space, scope policy.Scope) web.N
 			return named(verb, space, policy.OneName, "key")(r, query)
 		}
 		return named(verb, space, scope, "prefix")(r, query)
+	}
+}
+
+// create is the need of a form whose user completes the name in a parameter.
+func create(space policy.Space, parameter string) web.Need {
+	return func(_ *web.Request, query url.Values) (need web.Requirement) {
+		name := query.Get(parameter)
+
+		// The second name stands for those that have no rule of their own.
+		for _, name := range []string{name, name + "\xff"} {
+			need.Any = append(need.Any, policy.Question{Verb: policy.Write, Space: space, Scope: policy.OneName, Name: name})
+		}
+		return need
 	}
 }
 
