@@ -10,7 +10,7 @@ var (
 		open("The caller must be allowed to read all keys with the prefix. The hold takes effect only if it may also write them."),
 		"Keeps automatic compactions from discarding a revision for one minute.")
 	ReadUndo = post[admintypes.UndoRead, admintypes.UndoPage]("ReadUndo", "undo/read", members, readPrefix,
-		"Returns a page of the keys with a prefix at a revision.", carriesKeys, slow)
+		"Returns a page of the keys with a prefix at a revision, or of its deleted keys with their last values.", carriesKeys, slow)
 	WriteUndo = post[admintypes.UndoWrite, admintypes.UndoResult]("WriteUndo", "undo/write", members,
 		open("The caller must be allowed to read all keys with the prefix, and to write the keys that it changes."),
 		"Writes or deletes each of the keys that no other write has changed.", carriesKeys, slow)

@@ -83,12 +83,17 @@ type UndoRead struct {
 	UndoScope
 	After    []byte `json:"after,omitempty"` // the last key of the previous page
 	Revision int64  `json:"revision"`        // 0 selects the latest revision
+	// Deleted selects the keys that do not exist, each with its last version, as far as the history
+	// reaches. Revision must be 0.
+	Deleted bool `json:"deleted,omitempty"`
 }
 
 // UndoPage has keys in ascending order.
 type UndoPage struct {
 	Keys []UndoKey `json:"keys"`
 	More bool      `json:"more"`
+	// After continues a list of deleted keys, whose pages can be empty although More is set.
+	After []byte `json:"after,omitempty"`
 }
 
 // UndoKey is one version of an etcd key or of a Consul KV entry.
@@ -98,6 +103,7 @@ type UndoKey struct {
 	Flags    uint64 `json:"flags,omitempty,string"` // only in Consul KV
 	Modified int64  `json:"modified"`               // the revision of this version
 	Leased   bool   `json:"leased,omitempty"`       // the version has a lease or a session
+	Deleted  int64  `json:"deleted,omitempty"`      // the revision of the deletion, in a list of deleted keys
 }
 
 // UndoWrite is a list of independent changes to keys with a prefix. Each etcd key gets its own

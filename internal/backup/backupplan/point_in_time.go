@@ -27,6 +27,9 @@ func ParsePointInTime(text string, now time.Time) (Target, error) {
 	if seconds, err := strconv.ParseUint(strings.TrimPrefix(text, "@"), 10, 36); err == nil && text[0] == '@' {
 		return Target{Time: time.Unix(int64(seconds), 0)}, nil
 	}
+	if text == "NOW" {
+		return Target{Time: now}, nil
+	}
 	if d, ok := parseAge(text); ok {
 		return Target{Time: now.Add(-d)}, nil
 	}

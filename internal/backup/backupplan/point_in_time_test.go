@@ -22,6 +22,7 @@ func TestParsePointInTime(t *testing.T) {
 	now := berlinNow(t)
 	for want, texts := range map[string][]string{
 		"2026-12-26T13:55:00Z": {"5m ago", "5 minutes ago", "5min ago", "-5m", "5m", "300 s ago", " 5M  AGO ", "14:55", "today 14:55", "14:55 today", "2:55pm", "13:55 UTC", "13:55Z"},
+		"2026-12-26T14:00:00Z": {"now", " Now "},
 		"2026-12-26T12:30:00Z": {"1h30m ago", "1 hour 30 minutes ago", "1.5h ago"},
 		"2026-12-26T13:00:00Z": {"an hour ago", "2pm", "2 PM"},
 		"2026-12-24T14:00:00Z": {"2 days ago", "2d ago"},

@@ -45,6 +45,7 @@ type browsePage struct {
 	extent
 	Filter, From string
 	Listed       place // the prefix together with the filter
+	Asked        place // the folder in the address, whose deleted keys may lie above the listed folder
 	Rows         []row
 	Denied       bool
 	Readable     []grant
@@ -54,6 +55,7 @@ func (k *keyspace) browse(r *web.Request) (web.View, error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
 	s, p := k.open(r), browsePage{place: k.prefixOf(r), Filter: r.Form.Get("q"), From: r.Form.Get("from")}
+	p.Asked = p.place
 	p.Listed = p.narrow(p.Filter)
 	var err error
 	if p.Filter == "" && p.From == "" {

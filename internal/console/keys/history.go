@@ -43,6 +43,7 @@ func (k *keyspace) history(r *web.Request) (v web.View, err error) {
 	if p.keyPage, err = k.read(r); err != nil {
 		return v, err
 	}
+	p.findDeletion(r)
 	if k.Etcd && p.Entry.Exists() {
 		ctx, cancel := r.Brief()
 		defer cancel()
@@ -132,6 +133,9 @@ func (k *keyspace) confirmRestore(r *web.Request) (v web.View, err error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
 	p.Diff, err = compare(ctx, k.open(r), p.place, 0, p.Rev, false)
+	if err == nil && !p.Diff.From.Exists() && p.Entry.Lease != 0 {
+		return v, errLeased
+	}
 	return web.View{Template: "restore", Data: p, Title: p.title("Restore")}, err
 }
 
@@ -144,6 +148,9 @@ func (k *keyspace) restore(r *web.Request) (web.View, error) {
 	p, err := k.readEarlier(r)
 	if err != nil {
 		return web.View{}, err
+	}
+	if w.expected == 0 && p.Entry.Lease != 0 {
+		return web.View{}, errLeased
 	}
 	w.value = p.Entry.Value
 	ctx, cancel := r.Brief()

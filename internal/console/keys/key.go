@@ -74,6 +74,10 @@ type keyPage struct {
 	Rev    int64 // 0 for the current version
 	Object *object
 	Value  valueView
+
+	// For a key that does not exist, Object and Value describe the last value in Deletion.
+	Deletion  *deletion
+	NoHistory *web.Problem // why a deletion could not be looked up
 }
 
 // read returns the key and the version that the request's URL names.
@@ -99,21 +103,40 @@ func (k *keyspace) readExisting(r *web.Request) (keyPage, error) {
 	return p, err
 }
 
+// readValue is like readExisting, but can also read the last value of a deleted key in Consul KV.
+func (k *keyspace) readValue(r *web.Request) (keyPage, error) {
+	rev := number(r, "rev")
+	if k.Etcd || rev == 0 {
+		return k.readExisting(r)
+	}
+
+	key, err := k.keyOf(r)
+	if err != nil {
+		return keyPage{}, err
+	}
+	ctx, cancel := r.Brief()
+	defer cancel()
+	d, err := key.deletionAt(ctx, r, rev+1)
+	return keyPage{place: key, Entry: d.Last, Rev: rev}, err
+}
+
 func (k *keyspace) key(r *web.Request) (web.View, error) {
 	p, err := k.read(r)
 	if err != nil {
 		return web.View{}, err
 	}
 	p.Object, p.Value = objectOf(p.Name, p.Entry.Value), viewOf(p.place, p.Entry, p.Rev, r.Form.Get("view"), firstShown, false)
+	p.findDeletion(r)
+
 	v := web.View{Template: "key", Data: p, Title: p.title("")}
 	if p.Rev == 0 {
-		v.Refresh = 5*time.Second + time.Duration(len(p.Entry.Value)/firstShown)*time.Second
+		v.Refresh = 5*time.Second + time.Duration(p.Value.Size/firstShown)*time.Second
 	}
 	return v, nil
 }
 
 func (k *keyspace) value(r *web.Request) (web.View, error) {
-	p, err := k.readExisting(r)
+	p, err := k.readValue(r)
 	if err != nil {
 		return web.View{}, err
 	}
@@ -134,7 +157,7 @@ func (p place) fileName() string {
 }
 
 func (k *keyspace) download(r *web.Request) (web.View, error) {
-	p, err := k.readExisting(r)
+	p, err := k.readValue(r)
 	if err != nil {
 		return web.View{}, err
 	}

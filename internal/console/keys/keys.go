@@ -67,6 +67,7 @@ func (k *keyspace) routes() map[string]web.Handler {
 		get + "/new": k.create, get + "/edit": k.edit, get + "/edit/fields": k.editFields, post + "/edit": k.save,
 		get + "/delete": k.confirmDelete, post + "/delete": k.delete,
 		get + "/restore": k.confirmRestore, post + "/restore": k.restore,
+		get + "/deleted": k.deleted, get + "/undelete": k.confirmUndelete, post + "/undelete": k.undelete,
 		get + "/folder/download": k.confirmDownload, get + "/folder/file": k.downloadFolder,
 		get + "/folder/delete": k.confirmDeleteFolder, post + "/folder/delete": k.deleteFolder,
 	}

@@ -109,11 +109,23 @@ func ReadUndoPage(m *state.Machine, from storage.Reader, space mvcc.SpaceID, q a
 	if bytes.Compare(q.After, span.Start) >= 0 {
 		span = spanAfter(span, q.After)
 	}
+	if q.Deleted {
+		if q.Revision != 0 {
+			return out, errDeletedRevision
+		}
+		return readDeletedPage(m, from, space, span)
+	}
+
 	query := mvcc.Query{Span: span, Revision: q.Revision, Limit: undoPageKeys, MaxBytes: undoPageBytes, NoCount: true}
 	page, err := m.Space(space).Read(from, query)
 	if err != nil {
 		return out, err
 	}
+	return undoPageOf(m, space, page)
+}
+
+// undoPageOf decrypts and decodes stored versions.
+func undoPageOf(m *state.Machine, space mvcc.SpaceID, page mvcc.Page) (out admintypes.UndoPage, err error) {
 	if e := m.Encryption(); e != nil && space == mvcc.SpaceEtcd {
 		if err := decryptPage(e, &page); err != nil {
 			return out, admintypes.ErrUndoEncrypted.WithHint("%s", fault.From(err).Hint)
