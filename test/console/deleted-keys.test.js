@@ -99,9 +99,13 @@ for (const [path, store] of Object.entries(stores)) {
     assert.equal(await store.get(`shop/sub/${hostile}`), hostile);
     await tab.act("Restore the key", "has its last value again");
 
-    await tab.go(`${path}/undelete?key=shop/lock`);
+    await tab.go(`${path}/key?key=shop/lock`);
     assert.match(await tab.text(), /would never expire/);
-    assert.equal(await tab.main.locator("form").count(), 0);
+    assert.doesNotMatch(await tab.text(), /Restore/);
+    if (path === "kv") return;
+    await tab.click("Show earlier versions");
+    await tab.click("Restore…");
+    assert.match(await tab.text(), /would never expire/);
   });
 
   test(`${path}: a key that another client has created again is a conflict`, async () => {
@@ -122,6 +126,19 @@ for (const [path, store] of Object.entries(stores)) {
     assert.equal(await store.get("again"), "third");
   });
 }
+
+test("a compaction before the restore is reported", async () => {
+  await stores.keys.put("compacted", "1");
+  const { header } = await host.client("/v3/kv/deleterange", { key: base64("compacted") });
+  await tab.go("keys/undelete?key=compacted");
+  assert.match(await tab.text(), /was deleted at revision/);
+
+  await host.client("/v3/kv/compaction", { revision: header.revision });
+  await tab.click("Restore the key");
+  await tab.shows("has been compacted");
+  await tab.go("keys/key?key=compacted");
+  assert.match(await tab.text(), /does not exist.*from a backup/);
+});
 
 test("going back to Live changes shows the same changes", async () => {
   await tab.go("keys/live?prefix=live/");

@@ -129,7 +129,8 @@ func (k *keyspace) key(r *web.Request) (web.View, error) {
 	p.findDeletion(r)
 
 	v := web.View{Template: "key", Data: p, Title: p.title("")}
-	if p.Rev == 0 {
+	refused := p.NoHistory != nil && p.NoHistory.State == "denied" // each refresh would add an audit event
+	if p.Rev == 0 && !refused {
 		v.Refresh = 5*time.Second + time.Duration(p.Value.Size/firstShown)*time.Second
 	}
 	return v, nil

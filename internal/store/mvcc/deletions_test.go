@@ -13,7 +13,7 @@ import (
 
 func TestDeletions(t *testing.T) {
 	t.Parallel()
-	x := openInstance(t, vfs.NewMem(), defaultLimits)
+	x := openInstance(t, vfs.NewMem(), indexLimits{4, 4})
 	defer x.close(t)
 	put := func(key, value string) func(*Writer) error {
 		return func(w *Writer) error {
