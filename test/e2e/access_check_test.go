@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -125,14 +126,17 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 			return strings.Contains(text, c.shows)
 		})
 	}
-	for _, auth := range []string{"disable", "enable"} {
-		s.Must("ctl", "auth", auth)
+	for _, change := range []string{"ctl auth disable", "ctl auth enable", "read-only on"} {
+		s.Must(strings.Fields(change)...)
 		var callers sync.WaitGroup
 		for _, name := range names {
 			send := s.requester(name, consul)
 			callers.Go(func() {
 				for _, c := range checkedRequests {
 					verb, resource, _ := strings.Cut(strings.ReplaceAll(c.check, "SELF", name), " ")
+					if change == "read-only on" && verb == "do" && resource != "lease-grant" {
+						continue // The requests for the other actions are stand-ins that change nothing.
+					}
 					status, text := admin("POST /holdfast/v1/access/check", fmt.Sprintf(`{"name":%q,"verb":%q,"resource":%q}`, name, verb, resource))
 					var d admintypes.AccessDecision
 					if err := json.Unmarshal([]byte(text), &d); err != nil || status != http.StatusOK {
@@ -141,12 +145,100 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 					}
 					status, text = send(c.request, strings.ReplaceAll(c.body, "SELF", name))
 					denied := status == http.StatusForbidden || strings.Contains(text, "user name not found") || strings.Contains(text, "user name is empty") || !strings.Contains(text, c.shows)
+					denied = denied || strings.Contains(text, "the cluster is read-only")
 					if denied == d.Allowed {
-						t.Errorf("auth %sd, %s %s: the check says %v, but the request returns %d %.80q", auth, name, c.check, d.Allowed, status, text)
+						t.Errorf("after %s, %s %s: the check says %v, but the request returns %d %.80q", change, name, c.check, d.Allowed, status, text)
 					}
 				}
 			})
 		}
 		callers.Wait()
 	}
+}
+
+// mayNow returns the answer to a check, and its reason.
+func mayNow(t *testing.T, admin func(request, body string) (int, string), name, verb, resource string) (bool, string) {
+	t.Helper()
+	status, text := admin("POST /holdfast/v1/access/check", fmt.Sprintf(`{"name":%q,"verb":%q,"resource":%q}`, name, verb, resource))
+	var d admintypes.AccessDecision
+	if err := json.Unmarshal([]byte(text), &d); err != nil || status != http.StatusOK {
+		t.Fatalf("access check %s %s %s: %d %s", name, verb, resource, status, text)
+	}
+	return d.Allowed, d.Reason
+}
+
+func TestAccessCheckSpellsKeysAsRequestsDo(t *testing.T) {
+	t.Parallel()
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP)))
+	s.Members[0].AwaitLog("serving discovery")
+	s.Must("access", "add", "boss", "--role", "admin")
+	s.Must(strings.Fields("access add app --etcd-rw session: --etcd-rw key: --etcd-ro acl: --etcd-rw etcd:a --consul-kv-rw rw/ --consul-kv-ro ro/")...)
+	admin := s.requester("boss", "")
+	app := s.requester("app", s.Admin.URL(clustertest.ConsulHTTP))
+
+	types := admintypes.ResourceTypes("server")
+	for _, word := range append(types, "key", "query", "other") {
+		key := word + ":a"
+		spellings := []string{"etcd:" + key}
+		if word == "key" || word == "acl" || word == "other" {
+			spellings = append(spellings, key) // It cannot name another resource.
+		}
+		for verb, path := range map[string]string{"read": "range", "write": "put"} {
+			status, _ := app("POST /v3/kv/"+path, fmt.Sprintf(`{"key":%q}`, base64.StdEncoding.EncodeToString([]byte(key))))
+			for _, resource := range spellings {
+				if allowed, reason := mayNow(t, admin, "app", verb, resource); allowed != (status == http.StatusOK) {
+					t.Errorf("%s %s: the check says %t (%s), but the request returns %d", verb, resource, allowed, reason, status)
+				}
+			}
+		}
+	}
+	if allowed, reason := mayNow(t, admin, "app", "write", "session:a"); allowed || !strings.Contains(reason, `"etcd:session:a"`) {
+		t.Errorf("the check of a node's sessions says %t (%s), want a denial that mentions the etcd key", allowed, reason)
+	}
+
+	for _, key := range []string{"rw/a", "ro/a", "no/a", "/rw/a", "/ro/a", "/no/a", "rw//a", "rw/../a", "rw/.lock", "rw/session:a"} {
+		status, _ := app("PUT /v1/kv/"+key, "")
+		if allowed, reason := mayNow(t, admin, "app", "write", "consul-kv:"+key); allowed != (status == http.StatusOK) {
+			t.Errorf("write %s: the check says %t (%s), but the request returns %d", key, allowed, reason, status)
+		}
+		status, _ = app("GET /v1/kv/"+strings.TrimPrefix(key, "/"), "") // as `kv get` sends it
+		if status == http.StatusTemporaryRedirect {
+			continue
+		}
+		if allowed, reason := mayNow(t, admin, "app", "read", "consul-kv:"+key); allowed != (status != http.StatusForbidden) {
+			t.Errorf("read %s: the check says %t (%s), but the request returns %d", key, allowed, reason, status)
+		}
+	}
+}
+
+func TestAccessCheckNeedsValidCredential(t *testing.T) {
+	t.Parallel()
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s.Must("access", "add", "boss", "--role", "admin")
+	s.Must("access", "add", "app", "--etcd-rw", "/app/", "--consul-kv-rw", "app/")
+	admin := s.requester("boss", "")
+	expect := func(when string, etcd, consul bool) {
+		t.Helper()
+		for resource, want := range map[string]bool{"/app/a": etcd, "consul-kv:app/a": consul} {
+			if allowed, reason := mayNow(t, admin, "app", "write", resource); allowed != want {
+				t.Errorf("%s, the check of %s says %t (%s), want %t", when, resource, allowed, reason, want)
+			}
+		}
+	}
+	expect("with a certificate", true, true)
+
+	var list admintypes.AccessList
+	_, text := admin("GET /holdfast/v1/access?name=app", "")
+	check(t, json.Unmarshal([]byte(text), &list))
+	s.Must("credential", "revoke", list.Identities[0].Credentials[0].ID)
+	expect("after the revocation", false, false)
+
+	subject := admintypes.AccessAdd{Name: "app", Permissions: list.Identities[0].Permissions}
+	subject.ConsulToken = &admintypes.ConsulToken{Digest: strings.Repeat("ab", 32)}
+	body, err := json.Marshal(subject)
+	check(t, err)
+	if status, text := admin("POST /holdfast/v1/access/add", string(body)); status != http.StatusOK {
+		t.Fatalf("adding a Consul token: %d %s", status, text)
+	}
+	expect("with only a Consul token", false, true)
 }

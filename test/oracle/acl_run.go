@@ -456,6 +456,9 @@ func (r *aclRunner) play(c aclCase) error {
 	if err == nil && r.world.withSubjects {
 		err = j.checkSelf(&c, &got)
 	}
+	if err == nil {
+		err = r.checkAgrees(&c, &got)
+	}
 	if err != nil {
 		return err
 	}
@@ -541,7 +544,7 @@ func (r *aclRunner) playRead(c *aclCase, secret string) error {
 		}
 		_, difference := r.compare(c, secret, &full, &got)
 		if difference == nil {
-			return nil
+			return r.checkAgrees(c, &got)
 		}
 		before := full.body
 		if full, err = reference(); err == nil && reflect.DeepEqual(before, full.body) {

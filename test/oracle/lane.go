@@ -115,6 +115,9 @@ func (l *lane) play(c Case) string {
 	if d := l.compare(c, want, got); d != "" {
 		return d
 	}
+	if d := l.checkAgrees(c, who, got); d != "" {
+		return d
+	}
 	l.count(want)
 	l.follow(changes)
 	if want.refusal != granted && writes(c.Method) {

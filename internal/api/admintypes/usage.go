@@ -36,6 +36,9 @@ type PrefixUsage struct {
 type UsageQuery struct {
 	Lease   uint64 `query:"lease"`   // selects the caller that holds the lease with this decimal ID
 	Session string `query:"session"` // selects the caller that holds the Consul session with this ID
+	// Holders lists the IDs of leases, as 16 hexadecimal digits, and of sessions, separated by commas.
+	// The response then has their holders instead of counters.
+	Holders string `query:"holders"`
 }
 
 // Usage is the sum of the members' counters for each caller.
@@ -43,6 +46,15 @@ type Usage struct {
 	Time    time.Time     `json:"time"`
 	Members []UsageMember `json:"members"`
 	Callers []CallerUsage `json:"callers"`
+	// Holders answers UsageQuery.Holders. It omits the IDs whose holder is unknown.
+	Holders []Holder `json:"holders,omitempty"`
+}
+
+// Holder is the caller that has created or last renewed a lease or a session.
+type Holder struct {
+	ID   string `json:"id"`
+	Kind string `json:"kind"` // as in CallerUsage
+	Name string `json:"name"`
 }
 
 // UsageMember says since when a member's counters run, or why they are missing.

@@ -229,6 +229,8 @@ func newCheck() *cobra.Command {
 		Long: `Ask a member whether an identity or etcd user has a permission. The member makes
 the same decision as for a real request, and names the deciding rule, role or
 default. The exit code is 0 if the request is allowed, and otherwise 1.
+A request is also denied if the identity has no valid credential, or if it
+writes to a read-only cluster.
 
 The verb is read or write, and the resource has one of these forms:
 
@@ -239,6 +241,7 @@ The verb is read or write, and the resource has one of these forms:
   event:NAME                   a Consul user event
   acl:, keyring:, operator:    Consul's resources that have no names
 
+If a key begins like one of these forms, name its type, as in etcd:session:1.
 The verb do checks an administrative action, such as backup-take.
 
 On a Consul server, NAME is the accessor ID of an ACL token, and KEY by itself

@@ -154,6 +154,7 @@ func visitLeases(ctx context.Context, c *clientv3.Client, from string, visit fun
 type leasesPage struct {
 	scan
 	Rows    []*lease
+	Holders holders
 	Query   search
 	Problem *web.Problem
 	Pager   pager
@@ -180,14 +181,16 @@ func listLeases(ctx context.Context, r *reader) (web.View, error) {
 	if p.Problem, err = absent(err); err != nil || p.Problem != nil {
 		return web.View{Template: "leases", Title: "Leases", Data: p}, err
 	}
+	p.Holders = holdersOf(ctx, r, p.Rows, func(l *lease) string { return l.ID.String() })
 	p.Pager = p.pager("locks/leases", p.Query)
 	return r.live("leases", "Leases", p), nil
 }
 
 type leasePage struct {
 	*lease
-	Rows  []leaseKey
-	Pager pager
+	Rows    []leaseKey
+	Holders holders
+	Pager   pager
 }
 
 // leaseKey is a key of a lease. Lock is set if the key is the lease's entry in the queue of a lock.
@@ -215,6 +218,7 @@ func leaseView(ctx context.Context, r *reader, template string) (web.View, error
 	if err != nil {
 		return web.View{}, err
 	}
+	p.Holders = holdersOf(ctx, r, []leaseID{id}, leaseID.String)
 	var keys []string
 	keys, p.Pager = paginate(r.Request, p.Keys)
 	for _, key := range keys {

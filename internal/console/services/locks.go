@@ -60,6 +60,7 @@ func (r *reader) locks(ctx context.Context, query url.Values) (found lockList, e
 
 type consulLocksPart struct {
 	lockList
+	Holders holders
 	Query   search
 	Seen    visibility
 	Problem *web.Problem // the locks cannot be listed, but a search for a whole key may have found one
@@ -90,6 +91,7 @@ func listConsulLocks(ctx context.Context, r *reader) (web.View, error) {
 	if err := r.describe(ctx, p.Locks); err != nil {
 		return web.View{}, err
 	}
+	p.Holders = holdersOf(ctx, r, p.Locks, func(l heldLock) string { return l.Session })
 	if p.Seen = r.seen; p.Problem != nil {
 		return r.live("consul-locks", "", p), nil
 	}

@@ -93,6 +93,7 @@ func (e contender) Foreign() bool { return e.Lease == 0 }
 type etcdLocksPart struct {
 	scan
 	Rows    []*queue
+	Holders holders
 	Query   search
 	Problem *web.Problem // the leases cannot be listed, but a search for a whole name may have found a lock
 	Hidden  bool         // the user may not read all contenders of some lock
@@ -133,6 +134,7 @@ func listEtcdLocks(ctx context.Context, r *reader) (web.View, error) {
 	if err != nil {
 		return web.View{}, err
 	}
+	p.Holders = holdersOf(ctx, r, p.Rows, func(q *queue) string { return q.Entries[0].Lease.String() })
 	p.Hidden = hidden.Load()
 	p.Pager = p.pager("locks", p.Query)
 	r.refused = p.Problem != nil || p.Hidden
@@ -140,10 +142,11 @@ func listEtcdLocks(ctx context.Context, r *reader) (web.View, error) {
 }
 
 type queuePage struct {
-	Name  string
-	Queue *queue // nil if the lock is free
-	Rows  []contender
-	Pager pager
+	Name    string
+	Queue   *queue // nil if the lock is free
+	Rows    []contender
+	Holders holders
+	Pager   pager
 }
 
 func showQueue(ctx context.Context, r *reader) (web.View, error) {
@@ -155,5 +158,9 @@ func showQueue(ctx context.Context, r *reader) (web.View, error) {
 		p.Rows, p.Pager = paginate(r.Request, p.Queue.Entries)
 		return nil
 	})
+	if err == nil && p.Queue != nil {
+		shown := append([]contender{p.Queue.Entries[0]}, p.Rows...)
+		p.Holders = holdersOf(ctx, r, shown, func(e contender) string { return e.Lease.String() })
+	}
 	return r.live("queue", cmp.Or(p.Name, "Lock"), p), err
 }

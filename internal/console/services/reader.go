@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -30,18 +31,37 @@ type visibility struct {
 // reader makes the reads for one view.
 type reader struct {
 	*web.Request
+	callers *backend.Callers
 	began   time.Time
 	seen    visibility
 	refused bool // a call was denied, which is an audit event
 }
 
+// section holds what the views of one console share.
+type section struct{ callers backend.Callers }
+
 // withReader returns a handler that calls page with a reader, and a context for its calls.
-func withReader(page func(context.Context, *reader) (web.View, error)) web.Handler {
+func (s *section) withReader(page func(context.Context, *reader) (web.View, error)) web.Handler {
 	return func(r *web.Request) (web.View, error) {
 		ctx, cancel := r.Brief()
 		defer cancel()
-		return page(ctx, &reader{Request: r, began: time.Now()})
+		return page(ctx, &reader{Request: r, callers: &s.callers, began: time.Now()})
 	}
+}
+
+// holders has the callers that hold leases or sessions, by ID. It is nil if the user may not see them.
+type holders map[string]*backend.Caller
+
+// Shown reports whether the page has a place for the holders.
+func (h holders) Shown() bool { return h != nil }
+
+// holdersOf returns the holders of the objects, whose IDs id returns.
+func holdersOf[T any](ctx context.Context, r *reader, objects []T, id func(T) string) holders {
+	var ids []string
+	for _, o := range objects {
+		ids = append(ids, id(o))
+	}
+	return r.callers.Holders(ctx, r.Cluster, ids)
 }
 
 // get reads a path of the Consul API, and reports whether it exists.

@@ -14,6 +14,7 @@ var files embed.FS
 
 // New returns the section.
 func New() web.Section {
+	withReader := new(section).withReader
 	return web.Section{
 		Links: []web.Link{
 			{Group: "Discovery", Title: "Services", Path: "services", Icon: "service"},

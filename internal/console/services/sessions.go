@@ -19,6 +19,8 @@ type session consultypes.Session
 // Title returns the name of the session, or the beginning of its ID.
 func (s session) Title() string { return cmp.Or(s.Name, s.ID[:min(len(s.ID), 8)]) }
 
+func (s session) id() string { return s.ID }
+
 // Checks returns the IDs of the checks whose failure invalidates the session.
 func (s session) Checks() []string {
 	ids := slices.Clone(s.NodeChecks)
@@ -41,6 +43,7 @@ func (s session) Delay() time.Duration { return min(s.LockDelay, time.Minute) }
 // sessionTable is a list of sessions with their locks.
 type sessionTable struct {
 	Rows    []sessionRow
+	Holders holders
 	Problem *web.Problem // the locks cannot be listed
 }
 
@@ -62,6 +65,7 @@ func (r *reader) withLocks(ctx context.Context, sessions []session) (t sessionTa
 	if t.Problem, err = absent(err); err != nil {
 		return t, err
 	}
+	t.Holders = holdersOf(ctx, r, sessions, session.id)
 	for _, s := range sessions {
 		row := sessionRow{session: s}
 		for _, l := range found.Locks {
@@ -103,6 +107,7 @@ func listSessions(ctx context.Context, r *reader) (web.View, error) {
 
 type sessionPage struct {
 	session
+	Holders holders
 	Held    lockList
 	Problem *web.Problem // the locks cannot be listed
 	Seen    visibility
@@ -130,6 +135,7 @@ func (r *reader) sessionWithLocks(ctx context.Context) (p sessionPage, err error
 	if p.session, err = r.session(ctx); err != nil {
 		return p, err
 	}
+	p.Holders = holdersOf(ctx, r, []session{p.session}, session.id)
 	after := r.Form.Get("after")
 	p.Held, err = r.locks(ctx, url.Values{"session": {p.ID}, "after": {after}, "limit": {strconv.Itoa(lockPageSize)}})
 	if p.Problem, err = absent(err); err != nil {

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -86,6 +87,8 @@ type history struct {
 	at     time.Time
 	latest admintypes.Usage
 	points []point
+
+	names backend.Callers
 }
 
 // add records a sample, and returns all points. It ignores a sample that follows another tab's
@@ -153,7 +156,7 @@ type chart struct {
 }
 
 type series struct {
-	Caller      caller
+	Caller      backend.Caller
 	Value, Line string // Line is an SVG path in a box of 300 by 100
 }
 
@@ -175,7 +178,7 @@ func plot(points []point, col column) chart {
 		}
 	}
 	for _, who := range busiest {
-		s, move := series{Caller: who}, "M"
+		s, move := series{Caller: backend.Caller{Kind: who.Kind, Name: who.Name}}, "M"
 		for _, p := range points {
 			if p.values == nil {
 				move = "M"
@@ -201,8 +204,19 @@ type callersPart struct {
 	Counted, Missing []admintypes.UsageMember
 }
 
+// shown returns the callers of the table and of the chart.
+func (p *callersPart) shown() (callers []*backend.Caller) {
+	for i := range p.Rows {
+		callers = append(callers, &p.Rows[i].Caller)
+	}
+	for i := range p.Chart.Series {
+		callers = append(callers, &p.Chart.Series[i].Caller)
+	}
+	return callers
+}
+
 type callerRow struct {
-	Caller caller
+	Caller backend.Caller
 	Cells  []string
 }
 
@@ -221,12 +235,13 @@ func (h *history) callers(r *web.Request) (web.View, error) {
 		return cmp.Or(cmp.Compare(part.Sort.of(b), part.Sort.of(a)), cmp.Compare(a.Name, b.Name))
 	})
 	for _, c := range sorted[:min(len(sorted), maxRows)] {
-		row := callerRow{Caller: caller{c.Kind, c.Name}}
+		row := callerRow{Caller: backend.Caller{Kind: c.Kind, Name: c.Name}}
 		for _, col := range part.Columns {
 			row.Cells = append(row.Cells, col.format(col.of(c)))
 		}
 		part.Rows = append(part.Rows, row)
 	}
+	h.names.Describe(ctx, r.Cluster, part.shown())
 	for _, m := range u.Members {
 		if m.Name = cmp.Or(m.Name, m.ID); m.Error != "" {
 			part.Missing = append(part.Missing, m)

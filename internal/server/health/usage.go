@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -120,7 +121,32 @@ func (m *Monitor) Holder(ctx context.Context, q admintypes.UsageQuery) (admintyp
 	}
 	asking.Wait()
 	out.Callers = sumUsage(answers, q)
+	if q.Holders != "" {
+		out.Holders = holdersOf(answers, strings.Split(q.Holders, ","))
+	}
 	return out, nil
+}
+
+// holdersOf returns the known holders of the leases and sessions with the given IDs.
+func holdersOf(answers []memberUsage, ids []string) (holders []admintypes.Holder) {
+	leases, sessions := map[int64]claim{}, map[string]claim{}
+	for _, u := range answers {
+		for _, c := range u.Callers {
+			keepLatest(leases, &c.CallerUsage, c.LeaseAges)
+			keepLatest(sessions, &c.CallerUsage, c.SessionAges)
+		}
+	}
+
+	for _, id := range ids {
+		by := sessions[strings.ToLower(id)].by
+		if lease, err := strconv.ParseInt(id, 16, 64); err == nil {
+			by = leases[lease].by
+		}
+		if by != nil {
+			holders = append(holders, admintypes.Holder{ID: id, Kind: by.Kind, Name: by.Name})
+		}
+	}
+	return holders
 }
 
 // claim is the latest creation or renewal of a lease or a session on any member.

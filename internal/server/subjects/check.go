@@ -3,6 +3,7 @@ package subjects
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -29,26 +30,52 @@ type question struct {
 	verb     policy.Verb
 	resource policy.Resource
 	grant    *pkitypes.Credential // a grant to the client certificate of who, or nil
+	identity *admintypes.Identity // nil on a Consul server
 }
 
 // Check reports whether an identity has a permission, and why.
 func (s *Service) Check(ctx context.Context, who policy.Principal, r admintypes.AccessCheck) (*admintypes.AccessDecision, error) {
-	ask, space := s.askAsIdentity, policy.EtcdKey
+	ask := s.askAsIdentity
 	if s.o.Mode == config.ModeConsul {
-		ask, space = s.askAsToken, policy.Key
+		ask = s.askAsToken
 	}
 	q, err := ask(ctx, who, r)
 	if err != nil {
 		return nil, err
 	}
-	if q.verb, q.resource, err = parsePermission(r.Verb, r.Resource, r.Prefix, space); err != nil {
+	if q.verb, q.resource, err = parsePermission(r.Verb, r.Resource, r.Prefix, s.o.Mode); err != nil {
 		return nil, err
 	}
-	allowed, reason, err := s.decide(*q)
+
+	allowed, reason, err := s.answer(*q)
 	if err != nil {
 		return nil, err
 	}
+	if !allowed {
+		reason += s.otherReading(*q, r)
+	}
 	return &admintypes.AccessDecision{Allowed: allowed, Permission: q.permission(), Reason: reason}, nil
+}
+
+// otherReading returns an addition to the reason of a denial if the resource, such as session:1, is
+// also the name of a key for which the request is allowed.
+func (s *Service) otherReading(q question, r admintypes.AccessCheck) string {
+	if space := q.resource.Space; space == policy.Control || space == policy.EtcdKey || space == policy.Key {
+		return ""
+	}
+	asKey := admintypes.KeyspaceEtcd + ":" + r.Resource
+	if s.o.Mode == config.ModeConsul {
+		asKey = admintypes.KeyspaceConsulKV + ":" + r.Resource
+	}
+
+	var err error
+	if q.verb, q.resource, err = parsePermission(r.Verb, asKey, r.Prefix, s.o.Mode); err != nil {
+		return ""
+	}
+	if allowed, _, err := s.answer(q); err != nil || !allowed {
+		return ""
+	}
+	return fmt.Sprintf("; the key with this name is allowed, and is checked as %q", asKey)
 }
 
 // askAsIdentity returns a question for the principal that a member gives to the identity.
@@ -73,7 +100,7 @@ func (s *Service) askAsIdentity(ctx context.Context, who policy.Principal, r adm
 			role = issuer
 		}
 	}
-	q := &question{snapshot: now, who: policy.NewHolder(i.Name, policy.Certificate{}, role, s.o.Mode == config.ModeEtcd)}
+	q := &question{snapshot: now, identity: i, who: policy.NewHolder(i.Name, policy.Certificate{}, role, s.o.Mode == config.ModeEtcd)}
 	for _, c := range i.Credentials {
 		if c.Kind == "client-grant" {
 			q.grant = &c
@@ -106,9 +133,29 @@ func (s *Service) askAsToken(ctx context.Context, who policy.Principal, r admint
 	return &question{view: caller.View, who: policy.NewAnonymous().WithSecret("", who.ACL()).WithToken(r.Name)}, nil
 }
 
-// parsePermission parses the verb and the resource of a check. The resource is an action, SPACE:NAME
-// or a key in the default space.
-func parsePermission(verbText, text string, prefix bool, space policy.Space) (policy.Verb, policy.Resource, error) {
+// splitResource returns the space and the name of TYPE:NAME. Any other text is a key, because keys
+// may contain colons. That includes the types that the mode does not have.
+func splitResource(text string, mode config.Mode) (policy.Space, string) {
+	word, name, found := strings.Cut(text, ":")
+	if found && slices.Contains(admintypes.ResourceTypes(string(mode)), word) {
+		if word == admintypes.KeyspaceConsulKV {
+			return policy.Key, name
+		}
+		space, _ := named(word, append(policy.ConsulSpaces(), policy.EtcdKey)...)
+		if space.HasNames() || name == "" {
+			return space, name
+		}
+	}
+
+	if mode == config.ModeConsul {
+		return policy.Key, text
+	}
+	return policy.EtcdKey, text
+}
+
+// parsePermission parses the verb and the resource of a check. The resource is an action, TYPE:NAME
+// or a key in the mode's default keyspace.
+func parsePermission(verbText, text string, prefix bool, mode config.Mode) (policy.Verb, policy.Resource, error) {
 	verb, ok := named(verbText, policy.Read, policy.Write, policy.List, policy.Do)
 	if !ok {
 		return 0, policy.Resource{}, errInvalid.WithHint("the verb must be read, write, list or do, not %q", verbText)
@@ -123,19 +170,19 @@ func parsePermission(verbText, text string, prefix bool, space policy.Space) (po
 		}
 		return 0, policy.Resource{}, errInvalid.WithHint("the verb do needs one of these actions, without --prefix: %s", strings.Join(names, ", "))
 	}
-	if word, rest, found := strings.Cut(text, ":"); found {
-		if word == "consul-kv" {
-			word = policy.Key.String()
-		}
-		if given, ok := named(word, append(policy.ConsulSpaces(), policy.EtcdKey)...); ok {
-			space, text = given, rest
-		}
+
+	space, text := splitResource(text, mode)
+	// Consul's clients drop a leading slash, except from the key of a put.
+	if space == policy.Key && (verb != policy.Write || prefix) {
+		prefix = prefix || verb == policy.List && text == "/"
+		text = strings.TrimPrefix(text, "/")
 	}
+
 	switch {
 	case verb == policy.List && space != policy.Key:
 		return 0, policy.Resource{}, errInvalid.WithHint("the verb list applies only to Consul KV entries")
-	case !space.HasNames() && (text != "" || prefix):
-		return 0, policy.Resource{}, errInvalid.WithHint("%s has no names; write %[1]s: by itself", space)
+	case !space.HasNames() && prefix:
+		return 0, policy.Resource{}, errInvalid.WithHint("%s has no names; write %[1]s: without --prefix", space)
 	case space.HasNames() && text == "" && !prefix:
 		return 0, policy.Resource{}, errInvalid.WithHint("specify a name, or pass --prefix to check all names")
 	}

@@ -12,7 +12,7 @@ import (
 
 // This file decides a question as a member decides the request that the question stands for.
 
-// decide returns the verdict and its reason.
+// decide returns whether the caller has the permission, and the reason.
 func (s *Service) decide(q question) (allowed bool, reason string, err error) {
 	r := &q.resource
 	r.Action = s.required(r.Action)

@@ -3,6 +3,7 @@ package subjects
 import (
 	"testing"
 
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -22,7 +23,7 @@ func FuzzPermission(f *testing.F) {
 	admin := policy.NewHolder("admin", policy.Certificate{}, policy.RoleAdmin, false)
 	f.Fuzz(func(t *testing.T, verbText, text string, prefix bool) {
 		fuzztest.Limit(t, len(verbText)+len(text))
-		verb, r, err := parsePermission(verbText, text, prefix, policy.EtcdKey)
+		verb, r, err := parsePermission(verbText, text, prefix, config.ModeServer)
 		if err != nil {
 			return
 		}
