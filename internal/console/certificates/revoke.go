@@ -3,6 +3,7 @@ package certificates
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -10,7 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
@@ -38,6 +38,7 @@ type revokePage struct {
 	Reason   string
 	Reasons  []reason
 	Open     openConnections
+	Conflict bool // the submitted preview was out of date
 }
 
 // Pending returns the certificates that are not revoked yet.
@@ -45,14 +46,16 @@ func (p revokePage) Pending() []pkitypes.ListedCertificate {
 	return slices.DeleteFunc(slices.Clone(p.Certificates), func(c pkitypes.ListedCertificate) bool { return c.RevokedAt != nil })
 }
 
-// Serials identifies the certificates that the user confirms.
-func (p revokePage) Serials() string {
+func serialsOf(certificates []pkitypes.ListedCertificate) []string {
 	var serials []string
-	for _, c := range p.Certificates {
+	for _, c := range certificates {
 		serials = append(serials, c.Serial)
 	}
-	return strings.Join(serials, ",")
+	return serials
 }
+
+// Version identifies what the user confirms: the certificates, and whether it takes force.
+func (p revokePage) Version() string { return fmt.Sprint(serialsOf(p.Pending()), p.Essential()) }
 
 // Essential reports whether the cluster refuses the revocation unless it is forced.
 func (p revokePage) Essential() bool { return p.LastAdmin || p.Quorum }
@@ -103,13 +106,14 @@ func previewRevocation(r *web.Request) (web.View, error) {
 	if err != nil {
 		return web.View{}, err
 	}
-	p.Open = connectionsOf(ctx, r, p.Certificates...)
-	// The page does not refresh, because the user confirms what it shows.
-	return web.View{Template: "revoke", Title: "Revoke " + nameOf(p.Selected), Data: p}, nil
+	return p.view(ctx, r), nil
 }
 
-var errPreviewStale = fault.New(fault.Conflict, "the certificate was renewed or revoked after this preview, so nothing was revoked").
-	WithHint("reload the page to see what the revocation affects now")
+func (p revokePage) view(ctx context.Context, r *web.Request) web.View {
+	p.Open = connectionsOf(ctx, r, p.Certificates...)
+	// The page does not refresh, because the user confirms what it shows.
+	return web.View{Template: "revoke", Title: "Revoke " + nameOf(p.Selected), Data: p}
+}
 
 func revoke(r *web.Request) (web.View, error) {
 	ctx, cancel := r.Brief()
@@ -118,9 +122,12 @@ func revoke(r *web.Request) (web.View, error) {
 	if err != nil {
 		return web.View{}, err
 	}
-	if r.PostFormValue("serials") != p.Serials() {
-		return web.View{}, errPreviewStale
+	if r.PostFormValue("expected") != p.Version() {
+		p.Conflict = true
+		return p.view(ctx, r), nil
 	}
+
+	notice := fmt.Sprintf("Revoked %s with the reason %s.", web.Shorten(80, nameOf(p.Selected)), p.Reason)
 	body := admintypes.RevokeBody{Serial: p.Selected.Serial, Reason: p.Reason, Force: r.PostFormValue("force") != ""}
 	answer, err := api.Revoke.At(p.CA).Call(ctx, r.Cluster, body)
 	if err != nil {
@@ -130,15 +137,21 @@ func revoke(r *web.Request) (web.View, error) {
 		if state != "unavailable" && (!p.Own || !p.Permitted || state != "denied") {
 			return web.View{}, err
 		}
+		notice = fmt.Sprintf("The cluster has not confirmed the revocation of %s.", web.Shorten(80, nameOf(p.Selected)))
 	}
-	serials := strings.Split(p.Serials(), ",")
+
+	serials := serialsOf(p.Certificates)
 	for _, done := range answer.Revoked { // a renewal may have committed since the dry run
 		if !slices.Contains(serials, done.Serial) {
 			serials = append(serials, done.Serial)
 		}
 	}
 	flag := map[bool]string{true: "1"}
-	return web.View{Redirect: web.URL("certificates/revoked", "ca", p.CA, "serials", strings.Join(serials, ","), "own", flag[p.Own], "taken-over", flag[p.TakenOver])}, nil
+	result := web.URL("certificates/revoked", "ca", p.CA, "serials", strings.Join(serials, ","), "own", flag[p.Own], "taken-over", flag[p.TakenOver])
+	if p.TakenOver {
+		notice += " Repeat it in the cluster that has taken over."
+	}
+	return web.View{Redirect: result, Notice: notice}, nil
 }
 
 // checkPage is the data of the template "revoked".
@@ -149,6 +162,17 @@ type checkPage struct {
 	Open                    openConnections
 	Own, BuiltIn, TakenOver bool
 	Problem                 *web.Problem // why the result is unknown
+}
+
+// Reasons returns the reasons that the cluster has recorded.
+func (p checkPage) Reasons() string {
+	var recorded []string
+	for _, c := range p.Certificates {
+		if c.RevokedAt != nil && !slices.Contains(recorded, c.Reason) {
+			recorded = append(recorded, c.Reason)
+		}
+	}
+	return strings.Join(recorded, ", ")
 }
 
 // checkRevocation reports the result of a revocation from the cluster's current state.

@@ -3,10 +3,13 @@ package keys
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -63,6 +66,7 @@ type editPage struct {
 	Entry  entry // the version that the form replaces
 	Draft  draft
 	Masked bool
+	Secret bool // the version that the form replaces looks like a secret
 	Object *object
 
 	// A form for a new key has a field for the name. Name is then a fixed prefix of that name.
@@ -90,31 +94,42 @@ func (k *keyspace) create(r *web.Request) (web.View, error) {
 	return web.View{Template: "edit", Data: p, Title: p.title("New key")}, nil
 }
 
-func (k *keyspace) editOf(r *web.Request, reveal bool) (editPage, error) {
-	found, err := k.readExisting(r)
-	e := found.Entry
-	p := editPage{place: found.place, Entry: e, Object: objectOf(e.Key, e.Value), Masked: !reveal && looksSecret(e.Key, e.Value)}
-	if !p.Masked {
-		p.Draft = draftOf(e.Value)
-	}
-	return p, err
-}
-
 func (k *keyspace) edit(r *web.Request) (web.View, error) {
-	p, err := k.editOf(r, false)
+	found, err := k.readExisting(r)
 	if err != nil {
 		return web.View{}, err
+	}
+
+	e := found.Entry
+	p := editPage{place: found.place, Entry: e, Object: objectOf(e.Key, e.Value), Secret: looksSecret(e.Key, e.Value)}
+	p.Masked = p.Secret
+	if !p.Masked {
+		p.Draft = draftOf(e.Value)
 	}
 	return web.View{Template: "edit", Data: p, Title: p.title("Edit")}, nil
 }
 
-// editFields serves the fields for a secret, with its value or empty.
+// editFields serves the fields for a secret, with its value or empty. The page around the fields
+// keeps the version that the form replaces, so only the value of that version may be revealed.
 func (k *keyspace) editFields(r *web.Request) (web.View, error) {
-	p, err := k.editOf(r, r.Form.Has("reveal"))
-	if p.Masked {
-		p.Masked, p.Draft = false, draft{Encoding: encodingLF}
+	key, err := k.keyOf(r)
+	if err != nil {
+		return web.View{}, err
 	}
-	return web.View{Template: "edit-fields", Data: p}, err
+	seen := entry{Key: key.Name, Modified: number(r, "expected")}
+	p := editPage{place: key, Entry: seen, Draft: draft{Encoding: encodingLF}, Secret: true}
+
+	if r.Form.Has("reveal") {
+		found, err := k.readExisting(r)
+		if err != nil {
+			return web.View{}, err
+		}
+		if found.Entry.Modified != seen.Modified {
+			return web.View{Template: "edit-outdated", Data: p}, nil
+		}
+		p.Draft = draftOf(found.Entry.Value)
+	}
+	return web.View{Template: "edit-fields", Data: p}, nil
 }
 
 // writeOf returns the key and the condition of a submitted form.
@@ -136,13 +151,20 @@ func (k *keyspace) writeOf(r *web.Request) (w write, err error) {
 
 // apply applies w. If the key has changed, it returns the current version.
 func apply(ctx context.Context, s store, w write) (done bool, current entry, err error) {
-	if done, err = s.swap(ctx, w); err == nil && !done {
+	done, err = s.swap(ctx, w)
+	switch {
+	case err == nil && !done:
 		current, err = s.get(ctx, w.key, 0)
-	} else if err != nil && fault.From(err).Kind == fault.Unavailable {
-		err = fault.Advise(err, fault.From(err).WithHint("the change may have been applied; it is safe to try again, because the form replaces only the version that you saw"))
+	case errors.Is(err, rpctypes.ErrNoSpace):
+		err = fault.Advise(err, fault.From(err).WithHint("the quota of a prefix or of the whole store is used up; the page Usage shows what fills it"))
+	case err != nil && fault.From(err).Kind == fault.Unavailable:
+		err = fault.Advise(err, fault.From(err).WithHint("it is safe to try again, because the form replaces only the version that you saw"))
 	}
 	return done, current, err
 }
+
+var errNameTaken = fault.New(fault.Conflict, "a key with this name already exists").
+	WithHint("choose another name, or open the existing key to edit it")
 
 func (k *keyspace) save(r *web.Request) (web.View, error) {
 	w, err := k.writeOf(r)
@@ -157,10 +179,23 @@ func (k *keyspace) save(r *web.Request) (web.View, error) {
 	defer cancel()
 	s := k.open(r)
 	done, current, err := apply(ctx, s, w)
-	if err != nil || done {
-		return web.View{Redirect: web.URL(k.URL("key"), "key", w.key), Notice: fmt.Sprintf("Saved %s.", web.Shorten(80, w.key))}, err
+	if err != nil {
+		return web.View{}, err
 	}
-	if p.Entry = current; current.Exists() {
+
+	keyURL, name := web.URL(k.URL("key"), "key", w.key), web.Shorten(80, w.key)
+	switch {
+	case done:
+		return web.View{Redirect: keyURL, Notice: fmt.Sprintf("Saved %s.", name)}, nil
+	case current.Exists() && current.Value == w.value: // as after a save whose reply was lost
+		return web.View{Redirect: keyURL, Notice: fmt.Sprintf("%s already has this value.", name)}, nil
+	case r.PostForm.Has("name"):
+		return web.View{}, errNameTaken
+	}
+
+	p.Entry = current
+	p.Secret = looksSecret(current.Key, current.Value)
+	if current.Exists() {
 		if at := number(r, "at"); at != 0 {
 			p.Diff, _ = compare(ctx, s, p.place, at, current.At, false) // the current value is shown instead
 		}

@@ -3,6 +3,7 @@
 import { listen } from "./controls.js";
 import { hasDraft, mayLeave } from "./draft.js";
 import { restartParts } from "./live.js";
+import { clearOutcomes, hasUnfinished, setUpOutcomes } from "./outcomes.js";
 import { isAgent, onSecretChange, redeemLink, secret, setSecret } from "./request.js";
 import { navigate, restoreAddress, setRunning } from "./router.js";
 import { localizeTimes } from "./time.js";
@@ -29,9 +30,10 @@ function setUpLogin() {
   const input = /** @type {HTMLInputElement} */ (element("token"));
   element("token-open").addEventListener("click", () => {
     if (!secret()) return dialog.showModal();
-    const keep = hasDraft() && !confirm("Also discard your unsaved changes? Cancel keeps them, so that you can log in with another token.");
+    const keep = (hasDraft() || hasUnfinished()) && !confirm("Also discard your unsaved changes? Cancel keeps them, so that you can log in with another token.");
+    if (!keep) clearOutcomes();
     setSecret("");
-    reload(keep);
+    reload(keep && hasDraft());
   });
   element("token-cancel").addEventListener("click", () => dialog.close());
   dialog.addEventListener("close", () => (input.value = ""));
@@ -57,6 +59,7 @@ function reload(keepDraft = false) {
 
 const placeholder = /** @type {Element} */ (document.querySelector("main .loading"));
 setUpTheme();
+setUpOutcomes();
 if (isAgent) setUpLogin();
 listen();
 element("skip").addEventListener("click", () => element("main").focus());
@@ -64,11 +67,15 @@ await redeemLink();
 reload();
 onSecretChange(() => reload(hasDraft()));
 addEventListener("popstate", async () => {
-  if (!mayLeave()) return restoreAddress();
   // A new link that is pasted into this tab changes only the fragment.
-  if (!location.hash) return navigate(location.href, "replace");
-  await redeemLink();
-  reload();
+  if (location.hash) {
+    await redeemLink();
+    reload(hasDraft());
+  } else if (mayLeave()) {
+    navigate(location.href, "replace");
+  } else {
+    restoreAddress();
+  }
 });
 document.addEventListener("visibilitychange", () => setRunning(!document.hidden));
 setInterval(() => localizeTimes(document), 5000);

@@ -1,8 +1,11 @@
 // Handles clicks, typing and keys on all pages.
 
-import { hasDraft, mayLeave, maySave } from "./draft.js";
+import { hasDraft, mayLeave } from "./draft.js";
+import { changeEncoding } from "./encoding.js";
+import { submit, submitSoon, watchButtons } from "./forms.js";
 import { syncParts, toggle } from "./live.js";
-import { download, navigate, notify, submit } from "./router.js";
+import { hasUnfinished } from "./outcomes.js";
+import { download, navigate, notify } from "./router.js";
 
 /** @param {MouseEvent} event */
 function onClick(event) {
@@ -58,22 +61,15 @@ async function copyText(text) {
 /** @param {SubmitEvent} event */
 function onSubmit(event) {
   event.preventDefault();
-  clearTimeout(typingTimer);
   const form = event.target;
-  if (form instanceof HTMLFormElement && form.closest("main") && maySave(form)) void submit(form, event.submitter, form.hasAttribute("data-auto") ? "typing" : "push");
+  if (form instanceof HTMLFormElement && form.closest("main")) submit(form, event.submitter);
 }
 
-let typingTimer = 0;
-
 /** @param {Event} event */
-function onInput(event) {
-  const form = event.target instanceof Element && event.target.closest("form[data-auto]");
-  if (!(form instanceof HTMLFormElement)) return;
-  clearTimeout(typingTimer);
-  const from = location.href;
-  typingTimer = window.setTimeout(() => {
-    if (form.isConnected && location.href === from) void submit(form, null, "typing");
-  }, 200);
+function onInput({ target }) {
+  if (target instanceof HTMLSelectElement && target.dataset.encoding) changeEncoding(target);
+  const form = target instanceof Element && target.closest("form[data-auto]");
+  if (form instanceof HTMLFormElement) submitSoon(form);
 }
 
 /** @param {KeyboardEvent} event */
@@ -99,6 +95,7 @@ export function listen() {
   document.addEventListener("input", onInput);
   document.addEventListener("keydown", onKey);
   addEventListener("beforeunload", (event) => {
-    if (hasDraft()) event.preventDefault();
+    if (hasDraft() || hasUnfinished()) event.preventDefault();
   });
+  watchButtons();
 }

@@ -112,6 +112,7 @@ export function syncParts() {
   }
   for (const element of document.querySelectorAll("[data-src]")) {
     if (!(element instanceof HTMLElement) || parts.has(element)) continue;
+    if (element.querySelector("[data-draft]")) continue; // loading it again would discard the draft
     const source = element.dataset.src ?? "";
     const loader = new Loader(element, source, (reply, first) => {
       const quiet = reply.state !== "ok" && "quiet" in element.dataset;

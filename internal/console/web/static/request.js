@@ -50,6 +50,8 @@ export async function redeemLink() {
   if (response?.ok) setSecret(await response.text());
 }
 
+const mayBeApplied = "The change may have been applied. Check the current state before you try again.";
+
 /**
  * @param {string} url
  * @param {{signal?: AbortSignal, form?: URLSearchParams}} options a form makes it a POST request
@@ -65,13 +67,22 @@ export async function request(url, { signal, form }) {
   if (secret()) headers[secretHeader] = secret();
   try {
     const response = await fetch(url, { method: form ? "POST" : "GET", body: form, headers, signal });
-    if (response.headers.get("Content-Type")?.startsWith("application/json")) return await response.json();
+    if (response.headers.get("Content-Type")?.startsWith("application/json")) {
+      /** @type {Reply} */
+      const reply = await response.json();
+      // A change can commit although its member has lost the leader or the console has timed out.
+      if (form && reply.state === "unavailable") {
+        const unknown = problem(reply.state, "The result is unknown", mayBeApplied);
+        return { ...unknown, html: unknown.html + reply.html };
+      }
+      return reply;
+    }
     if (response.status === 413) return problem("invalid", "A proxy refused the size of the request", "Raise the proxy's limit, such as client_max_body_size in nginx.");
     if (response.status < 500) return problem("denied", "The request was refused", await response.text());
   } catch {
     // The server is unreachable, or the request was aborted.
   }
-  if (form) return problem("offline", "The connection was lost", "The change may have been applied. Check the current state before you try again.");
+  if (form) return problem("offline", "The connection was lost", mayBeApplied);
   return problem("offline", isAgent ? "The agent is not responding" : "The console is not running", "This page reloads when it responds again.");
 }
 

@@ -1,4 +1,4 @@
-// Navigates between pages and submits forms.
+// Navigates between pages.
 
 import { Loader, setPartsRunning, syncParts } from "./live.js";
 import { render } from "./render.js";
@@ -45,6 +45,9 @@ function showPage(reply, fresh, moveFocus) {
   const wanted = main.querySelector("[autofocus]");
   if (wanted instanceof HTMLElement) wanted.focus();
   else if (moveFocus) main.focus({ preventScroll: true });
+
+  // What the user types continues a suggestion, such as the folder of a new key.
+  if (wanted instanceof HTMLInputElement && wanted.selectionStart !== null) wanted.selectionStart = wanted.value.length;
 }
 
 /** Returns to the address of the page, after the user has declined to leave the page. */
@@ -67,46 +70,60 @@ export function setRunning(running) {
   setPartsRunning(running);
 }
 
+/** Stops loading the page, which is about to be replaced. */
+export function holdPage() {
+  page?.stop();
+}
+
 /**
- * @param {HTMLFormElement} form
- * @param {HTMLElement | null} submitter
- * @param {"push" | "typing"} how
- * @returns {Promise<void>}
+ * One visit of a page.
+ * @typedef {object} Bookmark
+ * @property {string} url
+ * @property {string} title
+ * @property {() => boolean} isCurrent false as soon as the user begins to leave the page
+ * @property {() => void} restore shows the page again as it was left, with what the user has typed
  */
-export async function submit(form, submitter, how) {
-  const action = form.getAttribute("action") ?? location.pathname;
-  const fields = new URLSearchParams();
-  for (const [name, value] of new FormData(form, submitter)) fields.append(name, String(value));
-  if (form.getAttribute("method") !== "post") {
-    // The query of the action is kept as it is, because it may contain bytes that are not UTF-8.
-    const query = new URLSearchParams([...fields].filter(([, value]) => value !== "")).toString();
-    navigate(query ? action + (action.includes("?") ? "&" : "?") + query : action, how);
-    return;
-  }
-  if (form.ariaBusy) return;
-  form.ariaBusy = "true";
-  form.querySelector(".form-error")?.remove();
-  const reply = await request(action, { form: fields });
-  form.ariaBusy = null;
-  if (reply.notice) notify(reply.notice);
-  if (!form.isConnected) {
-    if (reply.state !== "ok") notify(`The change failed: ${reply.title}.`);
-  } else if (reply.redirect) {
-    navigate(reply.redirect, "replace");
-  } else if (reply.state === "ok") {
-    page?.stop();
-    if (page) page.finished = true;
-    showPage(reply, true, true);
-  } else {
-    showError(form, reply);
-  }
+
+/** @returns {Bookmark} */
+export function bookmark() {
+  const visit = page;
+  const url = location.href;
+  const title = document.title;
+  const content = [...main.childNodes];
+  const restore = () => {
+    settleAt(url);
+    document.title = title;
+    main.replaceChildren(...content);
+    syncParts();
+  };
+  return { url, title: title.replace(/ · Holdfast$/, ""), isCurrent: () => page === visit, restore };
+}
+
+/**
+ * Shows the reply to a form in place of the form's page.
+ * @param {Bookmark} place
+ * @param {Reply} reply
+ */
+export function showReply(place, reply) {
+  settleAt(place.url);
+  showPage(reply, true, true);
+}
+
+/** @param {string} url the address of a page whose content must not be loaded again */
+function settleAt(url) {
+  if (url !== location.href) history.pushState(null, "", url);
+  markCurrent(new URL(url));
+  page?.stop();
+  page = new Loader(main, url, () => {});
+  page.finished = true;
+  main.removeAttribute("aria-busy");
 }
 
 /**
  * @param {Element} parent
  * @param {Reply} reply
  */
-function showError(parent, reply) {
+export function showError(parent, reply) {
   const box = document.createElement("div");
   box.className = "form-error";
   parent.prepend(box);
