@@ -210,6 +210,30 @@ func TestIdleClusterKeepsReportingAFailingBucket(t *testing.T) {
 	}
 }
 
+func TestIdleClusterStopsReportingABucketThatHasRecovered(t *testing.T) {
+	t.Parallel()
+	l := newBucketLeader(t)
+	l.until("the end of the listing", func() bool { return l.chain.checks.running == nil })
+	refuseWholeListing := func(w http.ResponseWriter, r *http.Request) bool {
+		if q := r.URL.Query(); !q.Has("list-type") || q.Get("start-after") != "" {
+			return false
+		}
+		w.WriteHeader(http.StatusForbidden)
+		return true
+	}
+	l.intercept.Store(&refuseWholeListing)
+	l.writeCovered()
+	l.until("a failure", func() bool { return l.Progress().Failed != "" })
+
+	l.intercept.Store(nil)
+	limit := l.clock().Add(retryAfter + 2*DefaultLog)
+	l.until("the recovery", func() bool { return l.Progress().Failed == "" || l.clock().After(limit) })
+
+	if problems := l.problems(); len(problems) > 0 {
+		t.Errorf("got the problems %q after the bucket has recovered, want none", problems)
+	}
+}
+
 func TestRefusedFileIsNotReportedAsMissing(t *testing.T) {
 	t.Parallel()
 	l := newBucketLeader(t)

@@ -93,7 +93,8 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 	isDue := func(last time.Time, every time.Duration, cost int) bool {
 		return now.Sub(last).Abs() >= max(every, time.Duration(cost)*p.perFile) || copying && cost < listPage
 	}
-	if isDue(k.all, checkAllEvery, k.allCost) {
+	// Only a successful listing clears the failure, and an idle cluster would not list for an hour.
+	if isDue(k.all, checkAllEvery, k.allCost) || k.failed && k.allCost < listPage {
 		if k.allCost < listPage && !c.inBucket() {
 			return s.checkAll(stepCtx, now)
 		}

@@ -64,6 +64,9 @@ func (s *Service) finishListing(ctx context.Context, now time.Time) (intact bool
 		return true, nil
 	case l.err != nil:
 		k.failed, k.retryAt = true, now.Add(retryFullAfter)
+		if k.allCost > 0 && k.allCost < listPage {
+			k.retryAt = now.Add(retryAfter) // The listing is known to be cheap.
+		}
 		s.recordFailure(l.err, now)
 		return true, nil
 	case l.base.Index != 0 && !s.confirmChain(l.plan, l.index, l.began):
