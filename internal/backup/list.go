@@ -85,30 +85,16 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*backuptypes
 	if err != nil {
 		return nil, err
 	}
-	out := &backuptypes.Checked{Status: *status, Problems: []string{}}
-	add := func(format string, args ...any) { out.Problems = append(out.Problems, fmt.Sprintf(format, args...)) }
+	out := &backuptypes.Checked{Status: *status, Problems: append([]string{}, status.KnownProblems()...)}
 	p := status.Progress
-	switch {
-	case status.Schedule == nil:
-		add("the cluster has no backup schedule: create one with `holdfast backup schedule TO`")
-		return out, nil
-	case p == nil:
-		add("no leader is reporting the progress of the schedule: run `holdfast status`")
+	if p == nil || !p.HasChain() {
 		return out, nil
 	}
-	if p.Failed != "" {
-		add("backups have been failing since %s: %s", p.Since.Format(time.RFC3339), p.Failed)
-	}
-	if !p.Missing.IsZero() {
-		add("the full backup taken at %s has disappeared from the destination. Mount the destination on every member, "+
-			"or acknowledge the loss with `holdfast backup schedule TO`", p.Missing.UTC().Format(time.RFC3339))
-	}
-	if running := p.RunningRivals(); len(running) > 0 {
-		add("another cluster with this cluster's data writes to the same destination (%s): run `holdfast status`", backuptypes.Describe(running))
-	}
+
+	add := func(format string, args ...any) { out.Problems = append(out.Problems, fmt.Sprintf(format, args...)) }
 	base, ok := backupfile.ParseName(p.Base)
-	if !ok || p.Covered.IsZero() {
-		add("there is no complete full backup for the current writes yet")
+	if !ok {
+		add("the leader's full backup has a name that this release cannot read: upgrade this member")
 		return out, nil
 	}
 	if s.o.Now().Sub(p.Covered) > time.Duration(status.Schedule.Log)*time.Second+lateAfter {

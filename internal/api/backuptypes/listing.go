@@ -57,6 +57,8 @@ type ListedCluster struct {
 	ID           string          `json:"id"`
 	Histories    []ListedHistory `json:"histories"`              // oldest first
 	SupersededBy string          `json:"supersededBy,omitempty"` // the cluster that is in use instead
+	// Later lists the clusters whose backups a restore of this cluster also needs, for their keys and revocations.
+	Later []string `json:"later,omitempty"`
 }
 
 // ListedHistory is the listing of a History.
@@ -185,4 +187,59 @@ func (p Period) Needs(t time.Time) []Range {
 		}
 	}
 	return nil
+}
+
+// Codes returns the IDs of the recovery codes that a restore of the time t of p needs, oldest first.
+// A restore carries over keys and revocations, so it also reads the backups after t. The ID "" stands
+// for backups that only a recipient can decrypt.
+func (l *Listing) Codes(p Period, t time.Time) (codes []string) {
+	needed := p.Needs(t)
+	if needed == nil {
+		return nil
+	}
+	add := func(code string) {
+		if !slices.Contains(codes, code) {
+			codes = append(codes, code)
+		}
+	}
+
+	restored := l.Cluster(p.Cluster)
+	at := slices.IndexFunc(restored.Histories, func(h ListedHistory) bool { return h.ID == p.History })
+	own := restored.Histories[at]
+	own.Ranges = slices.DeleteFunc(slices.Clone(own.Ranges), func(r Range) bool { return r.FromIndex < needed[0].FromIndex })
+	later := slices.DeleteFunc(slices.Clone(restored.Histories[at+1:]), func(h ListedHistory) bool {
+		return own.Competing && h.Competing // Another copy of the cluster wrote it.
+	})
+
+	for _, id := range slices.Concat([]string{p.Cluster}, restored.Later) {
+		histories := l.Cluster(id).Histories
+		if id == p.Cluster {
+			histories = slices.Concat([]ListedHistory{own}, later)
+		}
+		var until time.Time
+		for _, h := range histories {
+			for _, r := range h.Ranges {
+				add(r.Code)
+				until = r.Until
+			}
+		}
+
+		// Of the manual backups, a restore reads the newest, if it follows the scheduled backups.
+		for _, f := range slices.Backward(l.Manual) {
+			if f.Cluster == id && f.Time.After(until) {
+				add(f.Code)
+				break
+			}
+		}
+	}
+	return codes
+}
+
+// Cluster returns the listing of a cluster, which is empty if the cluster has no scheduled backups.
+func (l *Listing) Cluster(id string) ListedCluster {
+	i := slices.IndexFunc(l.Clusters, func(c ListedCluster) bool { return c.ID == id })
+	if i < 0 {
+		return ListedCluster{ID: id}
+	}
+	return l.Clusters[i]
 }

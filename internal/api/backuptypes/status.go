@@ -1,6 +1,7 @@
 package backuptypes
 
 import (
+	"fmt"
 	"slices"
 	"time"
 )
@@ -64,6 +65,9 @@ type Rival struct {
 	Running bool `json:"running"` // its writer has answered recently
 }
 
+// HasChain reports whether there is a full backup that the current writes continue.
+func (p *Progress) HasChain() bool { return p.Base != "" && !p.Covered.IsZero() }
+
 // RunningRivals returns the rivals whose writers are running.
 func (p *Progress) RunningRivals() []Rival {
 	return slices.DeleteFunc(slices.Clone(p.Rivals), func(r Rival) bool { return !r.Running })
@@ -104,6 +108,34 @@ type Status struct {
 	Lost []HistorySummary `json:"lost,omitempty"`
 	// Suspended is set from a restore until an admin sets or removes the schedule.
 	Suspended *Suspended `json:"suspended,omitempty"`
+}
+
+// KnownProblems returns the problems that need no look at the destination. Checked.Problems begins
+// with them.
+func (s *Status) KnownProblems() (problems []string) {
+	p := s.Progress
+	switch {
+	case s.Schedule == nil:
+		return []string{"the cluster has no backup schedule: create one with `holdfast backup schedule TO`"}
+	case p == nil:
+		return []string{"no leader is reporting the progress of the schedule: run `holdfast status`"}
+	}
+
+	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	if p.Failed != "" {
+		add("backups have been failing since %s: %s", p.Since.Format(time.RFC3339), p.Failed)
+	}
+	if !p.Missing.IsZero() {
+		add("the full backup taken at %s has disappeared from the destination. Mount the destination on every member, "+
+			"or acknowledge the loss with `holdfast backup schedule TO`", p.Missing.UTC().Format(time.RFC3339))
+	}
+	if running := p.RunningRivals(); len(running) > 0 {
+		add("another cluster with this cluster's data writes to the same destination (%s): run `holdfast status`", Describe(running))
+	}
+	if !p.HasChain() {
+		add("there is no complete full backup for the current writes yet")
+	}
+	return problems
 }
 
 // Suspended describes the schedule that a restore has suspended.

@@ -20,11 +20,22 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 	if err != nil {
 		return nil, err
 	}
+	manual, unusable, err := p.Manual(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+
+	withManual := Relate(p, manual) // A restore also follows clusters that have only manual backups.
 	l := &backuptypes.Listing{Destination: destination, Checked: now.UTC(), Clusters: []backuptypes.ListedCluster{}, Unusable: []backuptypes.UnusableFile{}}
 	for _, c := range Relate(p, nil) {
 		listed := backuptypes.ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
 		if by := c.ReplacedBy(); by != nil {
 			listed.SupersededBy = fmt.Sprintf("%016x", by.ID)
+		}
+		for _, later := range withManual.Of(c.ID).Later {
+			if later.SupersededBy == nil {
+				listed.Later = append(listed.Later, fmt.Sprintf("%016x", later.ID))
+			}
 		}
 		for _, h := range c.Files.Histories {
 			history := listHistory(l, h)
@@ -33,7 +44,7 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 		}
 		l.Clusters = append(l.Clusters, listed)
 	}
-	manual, unusable, err := p.Manual(ctx, store)
+
 	l.Manual = []backuptypes.ListedFile{}
 	for _, f := range manual {
 		l.Manual = append(l.Manual, listed(f.Name, f.Bytes, &f.Header))
@@ -41,7 +52,7 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 	for _, f := range unusable {
 		l.Unusable = append(l.Unusable, backuptypes.UnusableFile{File: f.Name, Reason: Reason(f.Problem)})
 	}
-	return l, err
+	return l, nil
 }
 
 func listHistory(l *backuptypes.Listing, h *History) backuptypes.ListedHistory {

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -22,10 +21,12 @@ type answer struct {
 // way is one way to restore a time. There are several if several clusters or histories contain it.
 type way struct {
 	period
-	Other   bool // the backups are those of another cluster
-	Idle    bool // the time is after Until, but the cluster has written nothing in between
-	Codes   []string
-	Command string
+	Other    bool     // the backups are those of another cluster
+	Idle     bool     // the time is after Until, but the cluster has written nothing in between
+	Codes    []string // IDs of the recovery codes that the commands need
+	Identity bool     // some of the backups have no recovery code
+
+	Command, Drill string
 }
 
 func (s *section) answer(r *web.Request) (web.View, error) {
@@ -33,8 +34,12 @@ func (s *section) answer(r *web.Request) (web.View, error) {
 	if err != nil {
 		return web.View{}, web.Invalid("the time is malformed", "enter it in the form on the Backups page")
 	}
-	return slowView(s.currentListing(r, at), "The answer", func(l *listing) web.View {
-		return web.View{Template: "answer", Data: l.answer(at.In(r.Location), time.Now())}
+	c, err := s.currentListing(r, at)
+	if err != nil {
+		return web.View{}, err
+	}
+	return slowView(c, "The answer", func(l *listing) web.View {
+		return web.View{Template: "answer", Data: l.answer(at.In(r.Location), time.Now()), Refresh: backupsEvery}
 	}), nil
 }
 
@@ -74,8 +79,8 @@ func (l *listing) answer(at, now time.Time) answer {
 	return a
 }
 
-// way returns the command that restores a time of p. The command takes no connection flags, because
-// it reads the destination directly.
+// way returns the commands that restore a time of p. They take no connection flags, because they
+// read the destination directly.
 func (l *listing) way(p period, at time.Time) way {
 	w := way{period: p, Other: p.Cluster != l.Current, Idle: at.After(p.Until)}
 	if w.Idle {
@@ -85,14 +90,34 @@ func (l *listing) way(p period, at time.Time) way {
 	if len(l.Clusters) > 1 {
 		words = append(words, "--cluster", p.Cluster)
 	}
-	if slices.ContainsFunc(l.Clusters, func(c backuptypes.ListedCluster) bool { return c.ID == p.Cluster && len(c.Histories) > 1 }) {
+	if len(l.Cluster(p.Cluster).Histories) > 1 {
 		words = append(words, "--history", p.History.String())
 	}
-	w.Command = shell.Join(append(words, "--data-dir", "restored.data")...)
-	for _, r := range p.Needs(at) {
-		if r.Code != "" && !slices.Contains(w.Codes, r.Code) {
-			w.Codes = append(w.Codes, r.Code)
+
+	codes := l.codes(p, at)
+	w.Identity = slices.Contains(codes, "")
+	w.Codes = slices.DeleteFunc(codes, func(id string) bool { return id == "" })
+	if w.Identity {
+		words = append(words, "--identity", "identity.txt", "--signed-by", "SIGNER")
+	}
+	if w.Identity || len(w.Codes) > 1 { // Otherwise the command asks for the code.
+		for _, id := range w.Codes {
+			words = append(words, "--code-file", id+".code")
 		}
 	}
+
+	w.Command = shell.Join(slices.Concat(words, []string{"--data-dir", "restored.data"})...)
+	w.Drill = shell.Join(slices.Concat(words, []string{"--drill", "--data-dir", "drill.data"})...)
 	return w
+}
+
+// codes is like Listing.Codes, but includes a code that is too new for the listing. Its first backup
+// may exist when the command runs.
+func (l *listing) codes(p period, at time.Time) []string {
+	codes := l.Codes(p.Period, at)
+	readsCurrent := p.Cluster == l.Current || slices.Contains(l.Cluster(p.Cluster).Later, l.Current)
+	if active := l.status.Recovery.Code; readsCurrent && active != "" && !slices.Contains(codes, active) {
+		codes = append(codes, active)
+	}
+	return codes
 }

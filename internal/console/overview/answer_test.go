@@ -2,6 +2,7 @@ package overview
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 	_ "time/tzdata"
@@ -14,7 +15,7 @@ func minute(n uint64) time.Time { return time.Date(2026, 1, 1, 0, int(n), 0, 0, 
 
 // listedRange returns a range of a log that gains one entry per minute.
 func listedRange(from, until uint64) backuptypes.Range {
-	return backuptypes.Range{From: minute(from), Until: minute(until), FromIndex: from, UntilIndex: until}
+	return backuptypes.Range{From: minute(from), Until: minute(until), FromIndex: from, UntilIndex: until, Code: "a"}
 }
 
 func TestAnswer(t *testing.T) {
@@ -73,6 +74,50 @@ func TestCommandNamesTheStoredEndpoint(t *testing.T) {
 	const want = "holdfast restore 's3://b/p?endpoint=https://s3.example' --at 2026-01-01T00:03:00Z --data-dir restored.data"
 	if got := newListing(plan, status).answer(minute(3), minute(60)).Ways[0].Command; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestCommandNamesEveryRecoveryCode(t *testing.T) {
+	t.Parallel()
+	history := func(id backuptypes.History, from uint64, codes ...string) backuptypes.ListedHistory {
+		h := backuptypes.ListedHistory{ID: id}
+		for i, code := range codes {
+			r := listedRange(from+uint64(3*i), from+uint64(3*i)+2)
+			r.Code = code
+			h.Ranges = append(h.Ranges, r)
+		}
+		return h
+	}
+	plan := &backuptypes.Listing{Destination: "/b", Current: "new", Clusters: []backuptypes.ListedCluster{
+		{ID: "old", Later: []string{"new"}, Histories: []backuptypes.ListedHistory{history(1, 0, "a", "b"), history(2, 10, "c")}},
+		{ID: "new", Histories: []backuptypes.ListedHistory{history(3, 20, "d")}},
+		{ID: "unrelated", Histories: []backuptypes.ListedHistory{history(1, 30, "x")}},
+		{ID: "recipients", Histories: []backuptypes.ListedHistory{history(1, 40, "", "y")}},
+	}}
+	plan.Manual = []backuptypes.ListedFile{{Cluster: "old", Time: minute(15), Code: "manual"}, {Cluster: "new", Time: minute(21), Code: "covered"}}
+	l := newListing(plan, backuptypes.Status{Recovery: backuptypes.RecoveryStatus{Code: "active"}})
+
+	for at, want := range map[uint64]string{
+		1:  "a b c manual d active",
+		4:  "b c manual d active",
+		11: "c manual d active",
+		21: "d active",
+		31: "", // The command asks for a single code.
+		41: "identity.txt y",
+	} {
+		w := l.answer(minute(at), minute(60)).Ways[0]
+		for _, command := range []string{w.Command, w.Drill} {
+			var files []string
+			words := strings.Fields(command)
+			for i, word := range words {
+				if word == "--code-file" || word == "--identity" {
+					files = append(files, strings.TrimSuffix(words[i+1], ".code"))
+				}
+			}
+			if got := strings.Join(files, " "); got != want {
+				t.Errorf("minute %d: %s has the keys %q, want %q", at, command, got, want)
+			}
+		}
 	}
 }
 

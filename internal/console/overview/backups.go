@@ -1,7 +1,6 @@
 package overview
 
 import (
-	"context"
 	"slices"
 	"strconv"
 	"strings"
@@ -92,23 +91,6 @@ func interval(seconds int64) string {
 // every formats the interval of a schedule, such as "Every day" or "Every 5 seconds".
 func every(seconds int64) string { return "Every " + strings.TrimPrefix(interval(seconds), "1 ") }
 
-// backupCheck shows the result of `holdfast backup status --check`.
-func (s *section) backupCheck(r *web.Request) (web.View, error) {
-	ctx, cancel := context.WithTimeout(r.Context(), slowWait)
-	defer cancel()
-	c, _ := s.check.get(ctx, (*call[*backuptypes.Checked]).resting, func(ctx context.Context) (*backuptypes.Checked, error) {
-		checked, err := api.CheckBackups.Call(ctx, r.Cluster, api.None{})
-		return &checked, err
-	})
-	return slowView(c, "The check of the backups", func(checked *backuptypes.Checked) web.View {
-		view := web.View{Template: "backup-check", Data: checked, Refresh: nextListing(c)}
-		if len(checked.Problems) > 0 { // the first backup of a new schedule takes only seconds
-			view.Refresh = max(c.rest(), statusEvery)
-		}
-		return view
-	}), nil
-}
-
 // timelinePart is the data of the template "timeline-part".
 type timelinePart struct {
 	*listing
@@ -138,7 +120,10 @@ func newestFiles(list []backuptypes.ListedFile) excerpt[backuptypes.ListedFile] 
 
 func (s *section) timeline(r *web.Request) (web.View, error) {
 	asked, _ := time.Parse(time.RFC3339, r.FormValue("at")) // without a valid time, there is no marker
-	c := s.currentListing(r, time.Time{})
+	c, err := s.currentListing(r, time.Time{})
+	if err != nil {
+		return web.View{}, err
+	}
 	return slowView(c, "The timeline", func(l *listing) web.View {
 		clusters := slices.Clone(l.Clusters)
 		slices.Reverse(clusters)
@@ -168,9 +153,9 @@ func (s *section) timeline(r *web.Request) (web.View, error) {
 // refreshOf returns the refresh interval of a timeline. An empty timeline awaits the first backup.
 func refreshOf(c *call[*listing]) time.Duration {
 	if len(c.value.periods) == 0 {
-		return max(c.rest(), statusEvery)
+		return statusEvery
 	}
-	return nextListing(c)
+	return backupsEvery
 }
 
 // summaryPart is the data of the template "backup-summary".
@@ -178,14 +163,18 @@ type summaryPart struct {
 	Drawing     *timeline
 	From, Until time.Time // zero if nothing can be restored
 	Gaps        int
+	Listed      time.Time
 }
 
 // backupSummary shows the timeline of the current cluster on the overview.
 func (s *section) backupSummary(r *web.Request) (web.View, error) {
-	c := s.currentListing(r, time.Time{})
+	c, err := s.currentListing(r, time.Time{})
+	if err != nil {
+		return web.View{}, err
+	}
 	return slowView(c, "The timeline", func(l *listing) web.View {
 		current := slices.DeleteFunc(slices.Clone(l.Clusters), func(c backuptypes.ListedCluster) bool { return c.ID != l.Current })
-		part := summaryPart{Drawing: newTimeline(l, current, time.Time{}, r.Location)}
+		part := summaryPart{Drawing: newTimeline(l, current, time.Time{}, r.Location), Listed: l.Checked}
 		for _, r := range l.rows() {
 			switch {
 			case r.Cluster != l.Current:

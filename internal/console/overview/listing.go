@@ -19,6 +19,10 @@ type listing struct {
 	// source is Destination with the S3 endpoint and region that the cluster has stored. Without
 	// them, a command on another host would look for the bucket at Amazon.
 	source string
+
+	// The listing is out of date when either of these has changed.
+	status  backuptypes.Status
+	checked string // see section.checkedProblems
 }
 
 // period is a period in which each time can be restored.
@@ -33,7 +37,7 @@ type period struct {
 // cluster writes no files, so only the leader can tell that the newest file is still current. Its
 // word counts only if the files at the destination reach exactly the log entry that it names.
 func newListing(l *backuptypes.Listing, status backuptypes.Status) *listing {
-	out, progress := &listing{Listing: l, source: l.Destination}, status.Progress
+	out, progress := &listing{Listing: l, source: l.Destination, status: status}, status.Progress
 	if s := status.Schedule; s != nil && s.To == l.Destination {
 		out.source = cmp.Or(s.Resolved, s.To)
 	}
@@ -62,39 +66,55 @@ func (l *listing) rank(cluster string) int {
 // slowWait is how long a part waits for the destination before it reports that it is still waiting.
 const slowWait = 5 * time.Second
 
-// currentListing returns a listing that is as recent as its cost allows. If the time needed has
-// passed, the listing is not older than that time. It returns nil if the member is still listing.
-func (s *section) currentListing(r *web.Request, needed time.Time) *call[*listing] {
+// currentListing returns a listing that is as recent as its cost allows, and that is not older than
+// the latest change in the state of the backups. If the time needed has passed, the listing is not
+// older than that time either. It returns nil if the member is still listing.
+func (s *section) currentListing(r *web.Request, needed time.Time) (*call[*listing], error) {
+	status, err := backupStatus(r)
+	if err != nil {
+		return nil, err
+	}
+	checked := s.checkedProblems()
+	current := func(c *call[*listing]) bool {
+		if c.err == nil && (!sameState(&c.value.status, &status) || c.value.checked != checked) {
+			return false
+		}
+		return needed.Before(c.began) || needed.After(time.Now())
+	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), slowWait)
 	defer cancel()
-	covers := func(c *call[*listing]) bool { return needed.Before(c.ended.Add(-c.took)) || needed.After(time.Now()) }
-	reuse := func(c *call[*listing]) bool { return c.resting() && covers(c) }
+	reuse := func(c *call[*listing]) bool { return c.resting(listingRest) && current(c) }
 	c, _ := s.listing.get(ctx, reuse, func(ctx context.Context) (*listing, error) {
-		// The progress is read first, so that the listing contains all files that it refers to.
-		status, err := api.BackupStatus.Call(ctx, r.Cluster, api.None{})
+		// The status was read first, so the listing contains all files that its progress refers to.
+		files, err := api.ListBackups.Call(ctx, r.Cluster, api.None{})
 		if err != nil {
 			return nil, err
 		}
-		l, err := api.ListBackups.Call(ctx, r.Cluster, api.None{})
-		if err != nil {
-			return nil, err
-		}
-		return newListing(&l, status), nil
+		l := newListing(&files, status)
+		l.checked = checked
+		return l, nil
 	})
-	if c != nil && !covers(c) { // the call was already in progress; the next request starts another
-		return nil
+	if c != nil && !current(c) { // The call was already in progress. The next request starts another.
+		return nil, nil
 	}
-	return c
+	return c, nil
 }
 
-// backupsEvery is the shortest refresh interval of a part that lists the destination.
-const backupsEvery = 10 * time.Second
+const (
+	// backupsEvery is the refresh interval of a part that shows a listing.
+	backupsEvery = 10 * time.Second
+	// listingRest is the longest time for which a listing is reused.
+	listingRest = 5 * time.Minute
+	// pendingEvery is the refresh interval of a part that waits for the destination.
+	pendingEvery = 100 * time.Millisecond
+)
 
 // slowView returns the view for the result of a request that lists the destination. c is nil if the
 // request is still in progress.
 func slowView[T any](c *call[T], what string, view func(T) web.View) web.View {
 	if c == nil {
-		return web.View{Template: "listing-pending", Refresh: 100 * time.Millisecond}
+		return web.View{Template: "listing-pending", Refresh: pendingEvery}
 	}
 	if p := web.ProblemOf(c.err); p != nil {
 		v := web.View{Template: "absent", Data: absent{what, p}}
@@ -104,9 +124,4 @@ func slowView[T any](c *call[T], what string, view func(T) web.View) web.View {
 		return v
 	}
 	return view(c.value)
-}
-
-// nextListing returns the refresh interval of a part that shows the result of c.
-func nextListing[T any](c *call[T]) time.Duration {
-	return max(c.rest()-time.Since(c.ended), backupsEvery)
 }

@@ -9,6 +9,7 @@ import (
 	"embed"
 	"html/template"
 	"strings"
+	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -27,6 +28,8 @@ type section struct {
 	listing shared[*listing]
 	check   shared[*backuptypes.Checked]
 	history history
+
+	problems atomic.Value // see checkedProblems
 }
 
 // New returns the section.

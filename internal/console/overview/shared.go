@@ -20,11 +20,10 @@ type shared[T any] struct {
 
 // call is a call in progress or its result. The fields are valid when done is closed.
 type call[T any] struct {
-	done  chan struct{}
-	value T
-	err   error
-	ended time.Time
-	took  time.Duration
+	done         chan struct{}
+	value        T
+	err          error
+	began, ended time.Time
 }
 
 // get returns the call in progress when it ends, or the latest call if reuse accepts it, or else a
@@ -59,21 +58,22 @@ func (c *call[T]) run(ctx context.Context, fetch func(context.Context) (T, error
 	defer close(c.done)
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	began := time.Now()
+	c.began = time.Now()
 	c.value, c.err = fetch(ctx)
-	c.ended, c.took = time.Now(), time.Since(began)
+	c.ended = time.Now()
 }
 
 func (c *call[T]) finished() bool { return wait.Closed(c.done) }
 
-// rest returns how long to wait before an expensive call is repeated, so that the member spends at
-// most a twentieth of its time on such calls. A failed call may be repeated sooner.
-func (c *call[T]) rest() time.Duration {
-	if c.err != nil {
-		return min(20*c.took, 5*time.Second)
-	}
-	return 20 * c.took
-}
+// failureRest is the longest time for which a failure is reused.
+const failureRest = 5 * time.Second
 
-// resting reports whether it is too early to repeat an expensive call.
-func (c *call[T]) resting() bool { return time.Since(c.ended) < c.rest() }
+// resting reports whether it is too early to repeat an expensive call. The member should spend only a
+// twentieth of its time on such calls. However, a call may have been slow because of an outage, so
+// its result is reused for no longer than longest.
+func (c *call[T]) resting(longest time.Duration) bool {
+	if c.err != nil {
+		longest = failureRest
+	}
+	return time.Since(c.ended) < min(20*c.ended.Sub(c.began), longest)
+}

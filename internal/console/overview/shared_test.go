@@ -28,3 +28,15 @@ func TestSlowCallOutlivesItsRequest(t *testing.T) {
 		t.Errorf("a request for a new result got %d, %v", got, err)
 	}
 }
+
+func TestSlowCallIsNotReusedForLong(t *testing.T) {
+	t.Parallel()
+	ended := time.Now().Add(-time.Minute)
+	stalled := call[int]{began: ended.Add(-40 * time.Second), ended: ended}
+	if stalled.resting(checkRest) {
+		t.Error("a slow check is reused after a minute")
+	}
+	if !stalled.resting(listingRest) {
+		t.Error("a slow listing is repeated after a minute")
+	}
+}
