@@ -145,7 +145,7 @@ func checkConnection(cmd *cobra.Command, cluster *backend.Cluster) error {
 	case fault.From(err).Kind != fault.Unavailable, errors.Is(err, cmdutil.ErrUsage), errors.Is(err, adminclient.ErrEndpoint), errors.As(err, new(*fs.PathError)):
 		return err
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "warning: the cluster is not responding; the console will keep trying: %v\n", err)
+	fmt.Fprintf(cmd.ErrOrStderr(), "warning: the console cannot reach the cluster, and will keep trying: %v\n", err)
 	if hint := cmdutil.HintOf(err); hint != "" {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hint: %s\n", hint)
 	}

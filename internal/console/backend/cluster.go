@@ -1,10 +1,14 @@
 package backend
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
+	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 
 	"holdfast.dev/holdfast/internal/api"
@@ -63,7 +67,36 @@ func (c *Cluster) With(f func(*adminclient.Client) error) error {
 	if err != nil {
 		return err
 	}
-	return classify(f(client))
+	return c.blame(classify(f(client)))
+}
+
+// If the console's only endpoint is silent, the rest of the cluster may still be working.
+var (
+	ErrLocalMemberSilent = fault.New(fault.Unavailable, "the member on this host is not responding")
+	ErrEndpointSilent    = fault.New(fault.Unavailable, "the console's only endpoint is not responding")
+)
+
+// blame attributes a missing response to the member, if the console depends on a single member.
+func (c *Cluster) blame(err error) error {
+	if err == nil || fault.From(err).Kind != fault.Unavailable {
+		return err
+	}
+	if !errors.As(err, new(net.Error)) && !errors.Is(err, io.EOF) {
+		return err // The member has responded that the cluster is unavailable.
+	}
+
+	c.mu.Lock()
+	endpoints := c.own.endpoints
+	c.mu.Unlock()
+
+	hint := cmp.Or(fault.From(err).Hint, "check that the member is running, or connect the console to another member")
+	switch {
+	case !slices.ContainsFunc(endpoints, func(e string) bool { return !strings.HasPrefix(e, "unix://") }):
+		return fault.Advise(err, ErrLocalMemberSilent.WithHint("%s", hint))
+	case len(endpoints) == 1:
+		return fault.Advise(err, ErrEndpointSilent.WithHint("%s", hint))
+	}
+	return err
 }
 
 // WithAll is like With, for calls that query every member.

@@ -45,7 +45,7 @@ func (c *Cluster) Etcd(ctx context.Context, f func(context.Context, *clientv3.Cl
 	if err != nil {
 		return err
 	}
-	return classifyEtcd(f(clientv3.WithRequireLeader(ctx), client))
+	return c.blame(classifyEtcd(f(clientv3.WithRequireLeader(ctx), client)))
 }
 
 // open returns the client. etcd's client waits for a connection without reporting why there is
