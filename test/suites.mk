@@ -140,10 +140,11 @@ test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases 
 	GO=$(GO) test/compat/etcd-releases/build $(RELEASES)
 	cd test && HOLDFAST_ETCD_RELEASES=$(abspath $(RELEASES)) $(SUITE) -parallel 4 -timeout 60m -run '^Test(Migration|KubeadmRestore)$(ONLY)' ./e2e
 
-# Builds the server from its Go module.
-test-s3: build ## Test backups against a real S3 server
+# Builds the server from its Go module. Also requires what test-console requires.
+test-s3: build test/console/node_modules ## Test backups against a real S3 server
 	$(GO) -C test/compat/s3 build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
 	cd test && VERSITYGW=$(CURDIR)/bin/versitygw $(SUITE) -run '^TestS3' ./e2e
+	cd test/console && VERSITYGW=$(CURDIR)/bin/versitygw HOLDFAST_BIN=$(abspath $(BIN)) node --test --test-reporter=spec verdicts.test.js
 	VERSITYGW=$(CURDIR)/bin/versitygw $(GO) test -count=1 -v -timeout 60m -run '^TestS3' ./internal/backup
 
 # Requires Prometheus (apt-get install prometheus).

@@ -106,9 +106,9 @@ test("a page reports an outage and recovers", async () => {
   await tab.go("overview");
   await host.kill();
   const banner = tab.page.locator("#banner");
-  await banner.filter({ hasText: "The cluster is not responding" }).waitFor();
+  await banner.filter({ hasText: "The console's only endpoint is not responding" }).waitFor();
   await tab.page.getByRole("link", { name: "etcd keys" }).click();
-  await tab.shows("The cluster is not responding");
+  await tab.shows("The console's only endpoint is not responding");
   await host.start();
   await tab.main.getByRole("link", { name: "first" }).waitFor();
   await banner.filter({ hasText: /./ }).waitFor({ state: "detached" });

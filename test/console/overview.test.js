@@ -1,31 +1,17 @@
 // Tests the Overview and Backups pages.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { promisify } from "node:util";
 
 import { hostile, openUI, shutDown } from "./browser.js";
 import { Host, startAgent, startEtcd, startServer, startThree } from "./clusters.js";
-import { Process, binary, environment, newDirectory, newHost, until } from "./processes.js";
+import { Process, environment, newDirectory, newHost, paste, until } from "./processes.js";
 
 /** @import { Tab } from "./browser.js" */
 
 after(shutDown);
-
-/**
- * Runs a command that a page shows, as a user would.
- * @param {Host} host
- * @param {string} command
- * @param {NodeJS.ProcessEnv} env
- * @returns {Promise<string>}
- */
-async function paste(host, command, env = {}) {
-  const options = { cwd: host.dir, env: { ...host.env, PATH: `${dirname(binary)}:${host.env.PATH}`, ...env } };
-  return (await promisify(execFile)("bash", ["-c", command], options)).stdout;
-}
 
 /** @type {(tab: Tab) => Promise<string>} */
 const equivalent = (tab) => tab.main.locator(".equivalent code").innerText();

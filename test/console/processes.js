@@ -4,8 +4,9 @@ import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 
 export const binary = process.env.HOLDFAST_BIN || fileURLToPath(new URL("../../bin/holdfast", import.meta.url));
 
@@ -36,7 +37,7 @@ export function newHost() {
  * @returns {NodeJS.ProcessEnv} an environment without the contexts and settings of the real user
  */
 export function environment(home) {
-  return { PATH: process.env.PATH, HOME: home, XDG_CONFIG_HOME: join(home, "config"), TMPDIR: home };
+  return { PATH: process.env.PATH, HOME: home, XDG_CONFIG_HOME: join(home, "config"), TMPDIR: home, AWS_EC2_METADATA_DISABLED: "true" };
 }
 
 /** A long-running holdfast command. */
@@ -98,6 +99,18 @@ export function run(args, env, input = "") {
     });
     child.stdin?.on("error", () => {}).end(input);
   });
+}
+
+/**
+ * Runs a command that a page shows, as a user would.
+ * @param {{dir: string, env: NodeJS.ProcessEnv}} host
+ * @param {string} command
+ * @param {NodeJS.ProcessEnv} env
+ * @returns {Promise<string>}
+ */
+export async function paste(host, command, env = {}) {
+  const options = { cwd: host.dir, env: { ...host.env, PATH: `${dirname(binary)}:${host.env.PATH}`, ...env } };
+  return (await promisify(execFile)("bash", ["-c", command], options)).stdout;
 }
 
 /**

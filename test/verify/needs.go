@@ -25,6 +25,7 @@ var requirements = []requirement{
 	{name: "ansible-playbook", debian: "ansible-core"},
 	{name: "certbot", debian: "certbot"},
 	{name: "cfssl", debian: "golang-cfssl"},
+	{name: "chromium", probe: "command -v chromium-headless-shell || command -v chromium", debian: "chromium-headless-shell"},
 	{name: "cni", probe: `test -x "${CNI_PATH:-/usr/lib/cni}/bridge"`, debian: "containernetworking-plugins"},
 	{name: "curl", debian: "curl"},
 	{name: "debootstrap", debian: "debootstrap"},

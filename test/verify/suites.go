@@ -54,7 +54,7 @@ var suites = []suite{
 	{name: "applications", minutes: 2, needs: "python3-consul python3-etcd3"},
 	{name: "recipes", minutes: 8, needs: "root ip " + recipePrograms},
 	{name: "alerts", minutes: 3, needs: "prometheus"},
-	{name: "s3", minutes: 35},
+	{name: "s3", minutes: 38, needs: "chromium node npm"},
 	{name: "moving-in", minutes: 2, needs: "age easy-rsa keytool openssl zstd"},
 	{name: "docker", minutes: 2, needs: engine},
 	{name: "hosts", minutes: 7, needs: engine + " nginx"},
