@@ -92,15 +92,15 @@ test("the quota's link leads to the prefix whose history fills the store", async
   await host.consul("PUT", "kv/config/color", "blue");
 
   await tab.go("");
-  await tab.click(/ of 2 GiB/);
+  await tab.click(/ of 2.0 GiB quota/);
   await tab.shows("/large/");
   const rows = await tab.main.locator("tbody tr").allInnerTexts();
   assert.match(rows[0], /^\/busy\/\s.*\s8\d%/s);
-  assert.match(await tab.text(), /etcd keys 1\d\d[.\d]* KiB · 0% of the quota of 2 GiB.* Consul KV \d+ B.* Total .*config\//);
+  assert.match(await tab.text(), /etcd keys 1\d\d[.\d]* KiB · 0% of the quota of 2.0 GiB.* Consul KV \d+ B.* Total .*config\//);
 
   await host.holdfast("quota", "set", "/busy/", "200KiB");
   await tab.go("usage/prefixes");
-  assert.match(await tab.text(), /Quotas of prefixes.*\/busy\/ etcd keys .* 200 KiB (4|5)\d%/);
+  assert.match(await tab.text(), /Quotas of prefixes.*\/busy\/ etcd keys .* 200.0 KiB (4|5)\d%/);
   await tab.check();
 });
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -119,7 +120,7 @@ func (r *aclRunner) checkAgrees(c *aclCase, got *response) error {
 
 	r.tally["questions"]++
 	if d := compareAnswer(question, answer, got.outcome == passed); d != "" {
-		return fmt.Errorf("%s", d)
+		return errors.New(d)
 	}
 	return nil
 }

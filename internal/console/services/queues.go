@@ -158,7 +158,7 @@ func showQueue(ctx context.Context, r *reader) (web.View, error) {
 		p.Rows, p.Pager = paginate(r.Request, p.Queue.Entries)
 		return nil
 	})
-	if err == nil && p.Queue != nil {
+	if err == nil && p.Queue != nil && !p.Queue.TooLong {
 		shown := append([]contender{p.Queue.Entries[0]}, p.Rows...)
 		p.Holders = holdersOf(ctx, r, shown, func(e contender) string { return e.Lease.String() })
 	}

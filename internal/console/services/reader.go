@@ -11,7 +11,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/consultypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
-	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -31,14 +30,14 @@ type visibility struct {
 // reader makes the reads for one view.
 type reader struct {
 	*web.Request
-	callers *backend.Callers
+	callers *web.Callers
 	began   time.Time
 	seen    visibility
 	refused bool // a call was denied, which is an audit event
 }
 
 // section holds what the views of one console share.
-type section struct{ callers backend.Callers }
+type section struct{ callers web.Callers }
 
 // withReader returns a handler that calls page with a reader, and a context for its calls.
 func (s *section) withReader(page func(context.Context, *reader) (web.View, error)) web.Handler {
@@ -50,7 +49,7 @@ func (s *section) withReader(page func(context.Context, *reader) (web.View, erro
 }
 
 // holders has the callers that hold leases or sessions, by ID. It is nil if the user may not see them.
-type holders map[string]*backend.Caller
+type holders map[string]*web.Caller
 
 // Shown reports whether the page has a place for the holders.
 func (h holders) Shown() bool { return h != nil }
@@ -61,7 +60,7 @@ func holdersOf[T any](ctx context.Context, r *reader, objects []T, id func(T) st
 	for _, o := range objects {
 		ids = append(ids, id(o))
 	}
-	return r.callers.Holders(ctx, r.Cluster, ids)
+	return r.callers.Holders(ctx, r.Request, ids)
 }
 
 // get reads a path of the Consul API, and reports whether it exists.

@@ -14,7 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -88,7 +87,7 @@ type history struct {
 	latest admintypes.Usage
 	points []point
 
-	names backend.Callers
+	names web.Callers
 }
 
 // add records a sample, and returns all points. It ignores a sample that follows another tab's
@@ -156,7 +155,7 @@ type chart struct {
 }
 
 type series struct {
-	Caller      backend.Caller
+	Caller      web.Caller
 	Value, Line string // Line is an SVG path in a box of 300 by 100
 }
 
@@ -178,7 +177,7 @@ func plot(points []point, col column) chart {
 		}
 	}
 	for _, who := range busiest {
-		s, move := series{Caller: backend.Caller{Kind: who.Kind, Name: who.Name}}, "M"
+		s, move := series{Caller: web.Caller{Kind: who.Kind, Name: who.Name}}, "M"
 		for _, p := range points {
 			if p.values == nil {
 				move = "M"
@@ -205,7 +204,7 @@ type callersPart struct {
 }
 
 // shown returns the callers of the table and of the chart.
-func (p *callersPart) shown() (callers []*backend.Caller) {
+func (p *callersPart) shown() (callers []*web.Caller) {
 	for i := range p.Rows {
 		callers = append(callers, &p.Rows[i].Caller)
 	}
@@ -216,7 +215,7 @@ func (p *callersPart) shown() (callers []*backend.Caller) {
 }
 
 type callerRow struct {
-	Caller backend.Caller
+	Caller web.Caller
 	Cells  []string
 }
 
@@ -235,13 +234,13 @@ func (h *history) callers(r *web.Request) (web.View, error) {
 		return cmp.Or(cmp.Compare(part.Sort.of(b), part.Sort.of(a)), cmp.Compare(a.Name, b.Name))
 	})
 	for _, c := range sorted[:min(len(sorted), maxRows)] {
-		row := callerRow{Caller: backend.Caller{Kind: c.Kind, Name: c.Name}}
+		row := callerRow{Caller: web.Caller{Kind: c.Kind, Name: c.Name}}
 		for _, col := range part.Columns {
 			row.Cells = append(row.Cells, col.format(col.of(c)))
 		}
 		part.Rows = append(part.Rows, row)
 	}
-	h.names.Describe(ctx, r.Cluster, part.shown())
+	h.names.Describe(ctx, r, part.shown())
 	for _, m := range u.Members {
 		if m.Name = cmp.Or(m.Name, m.ID); m.Error != "" {
 			part.Missing = append(part.Missing, m)
