@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -85,6 +86,14 @@ func (p listPage) Command() []string {
 		words = append(words, "--name", name)
 	}
 	return words
+}
+
+// Grep returns the end of a pipeline that applies a search which Command omits.
+func (p listPage) Grep() string {
+	if p.Query.Search == "" || slices.Contains(p.Command(), "--name") {
+		return ""
+	}
+	return " | " + shell.Join("grep", "-iF", "-e", p.Query.Search)
 }
 
 func list(r *web.Request) (web.View, error) {

@@ -42,17 +42,35 @@ func Lines(s string) string { return escape(strings.ReplaceAll(s, "\r\n", "\n"),
 
 func escape(s, keep string) string {
 	var b strings.Builder
+	var previous rune
 	for len(s) > 0 {
 		r, size := utf8.DecodeRuneInString(s)
-		if r == utf8.RuneError && size == 1 || !unicode.IsGraphic(r) && !strings.ContainsRune(keep, r) {
+		visible := unicode.IsGraphic(r) || strings.ContainsRune(keep, r) || joins(previous, r, s[size:])
+		if r == utf8.RuneError && size == 1 || !visible {
 			quoted := strconv.QuoteToASCII(s[:size])
 			b.WriteString(quoted[1 : len(quoted)-1])
 		} else {
 			b.WriteString(s[:size])
 		}
-		s = s[size:]
+		previous, s = r, s[size:]
 	}
 	return b.String()
+}
+
+// joins reports whether r is a zero-width joiner or non-joiner at a place where it belongs to the
+// spelling: within an emoji, or within a word of a script that shapes its letters.
+func joins(previous, r rune, rest string) bool {
+	const nonJoiner, joiner = '\u200c', '\u200d'
+	if r != joiner && r != nonJoiner {
+		return false
+	}
+
+	next, _ := utf8.DecodeRuneInString(rest)
+	if r == joiner && next != utf8.RuneError && unicode.In(next, unicode.So) {
+		return previous > unicode.MaxLatin1 && unicode.In(previous, unicode.So, unicode.Sk, unicode.Variation_Selector)
+	}
+	shaped := []*unicode.RangeTable{unicode.Arabic, unicode.Bengali, unicode.Devanagari, unicode.Kannada, unicode.Malayalam, unicode.Sinhala, unicode.Telugu}
+	return unicode.In(previous, shaped...) && unicode.In(next, shaped...)
 }
 
 // Shorten truncates s to about n bytes, and marks the truncation.

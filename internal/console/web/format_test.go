@@ -12,6 +12,8 @@ func TestFormats(t *testing.T) {
 	for _, c := range [][2]string{
 		{Text("größe <b>"), "größe <b>"},
 		{Text("a\x00\n\xff\u202e\u200bb"), `a\x00\n\xff\u202e\u200bb`},
+		{Text("👩🏽\u200d💻 می\u200cروم"), "👩🏽\u200d💻 می\u200cروم"},
+		{Text("a\u200db\u200c 👩\u200d"), `a\u200db\u200c 👩\u200d`},
 		{Lines("a\r\n\tb\x1b\r"), "a\n\tb\\x1b\\r"},
 		{string(prose("run `rm <a>` or `<b>")), "run <code>rm &lt;a&gt;</code> or `&lt;b&gt;"},
 		{link("keys", "prefix", "a&b\xff", "rev", int64(0), "n", 3, "x", nil), "keys?n=3&prefix=a%26b%FF"},
