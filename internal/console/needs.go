@@ -33,10 +33,11 @@ func needs() web.Needs {
 		"GET usage/prefixes/": measure,
 
 		// A folder that is only partly readable leads to its readable parts.
-		"GET keys":  named(read, policy.EtcdKey, some, "prefix"),
-		"GET keys/": keyOrPrefix(read, policy.EtcdKey, every),
-		"GET kv":    named(read, policy.Key, some, "prefix"),
-		"GET kv/":   named(read, policy.Key, some, "prefix"),
+		"GET keys":       named(read, policy.EtcdKey, some, "prefix"),
+		"GET keys/":      keyOrPrefix(read, policy.EtcdKey, every),
+		"GET kv":         named(read, policy.Key, some, "prefix"),
+		"GET kv/":        named(read, policy.Key, some, "prefix"),
+		"GET kv/deleted": named(read, policy.Key, every, "prefix"),
 
 		"GET services":          named(read, policy.Service, some, ""),
 		"GET services/service":  named(read, policy.Service, one, "name"),
@@ -46,6 +47,8 @@ func needs() web.Needs {
 
 		"GET locks":                  anyLock,
 		"GET locks/":                 anyLock,
+		"GET locks/consul":           named(read, policy.Key, some, ""),
+		"GET locks/etcd":             named(read, policy.EtcdKey, some, ""),
 		"GET locks/sessions":         named(read, policy.Session, some, ""),
 		"GET locks/session":          named(read, policy.Session, some, ""),
 		"GET locks/session/destroy":  destroySession,
@@ -71,7 +74,7 @@ func needs() web.Needs {
 	}
 
 	for path, space := range map[string]policy.Space{"keys": policy.EtcdKey, "kv": policy.Key} {
-		for _, page := range []string{"edit", "edit/", "delete", "restore", "folder/delete"} {
+		for _, page := range []string{"edit", "edit/", "delete", "restore", "undelete", "folder/delete"} {
 			n["GET "+path+"/"+page] = keyOrPrefix(write, space, every)
 		}
 		n["GET "+path+"/new"] = create(space, "prefix")
@@ -127,21 +130,33 @@ func create(space policy.Space, parameter string) web.Need {
 	}
 }
 
-func measure(r *web.Request, query url.Values) web.Requirement {
-	space := policy.EtcdKey
-	if query.Get("keyspace") == admintypes.KeyspaceConsulKV || r.Mode() == api.Consul {
-		space = policy.Key
+// keyspaces returns the keyspaces of the cluster, or only the one with the given name.
+func keyspaces(r *web.Request, name string) (spaces []policy.Space) {
+	if r.Mode() != api.Consul && name != admintypes.KeyspaceConsulKV {
+		spaces = append(spaces, policy.EtcdKey)
 	}
-	return named(policy.Read, space, policy.EveryName, "prefix")(r, query)
+	if r.Mode() != api.Etcd && name != admintypes.KeyspaceEtcd {
+		spaces = append(spaces, policy.Key)
+	}
+	return spaces
+}
+
+func measure(r *web.Request, query url.Values) (need web.Requirement) {
+	keyspace, prefix := query.Get("keyspace"), query.Get("prefix")
+	if keyspace == "" && prefix == "" {
+		return need // The page shows the size of the store, and asks for a prefix.
+	}
+
+	for _, space := range keyspaces(r, keyspace) {
+		need.Any = append(need.Any, policy.Question{Verb: policy.Read, Space: space, Scope: policy.EveryName, Name: prefix})
+	}
+	return need
 }
 
 func anyLock(r *web.Request, _ url.Values) (need web.Requirement) {
-	var spaces []policy.Space
-	if r.Mode() != api.Consul {
-		spaces = append(spaces, policy.EtcdKey)
-	}
+	spaces := keyspaces(r, "")
 	if r.Mode() != api.Etcd {
-		spaces = append(spaces, policy.Key, policy.Session)
+		spaces = append(spaces, policy.Session)
 	}
 
 	for _, space := range spaces {

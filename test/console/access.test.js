@@ -212,13 +212,13 @@ describe("holdfast server", () => {
     const web = await openAs("web");
     await section(web, "Access");
     await web.shows("You are web");
-    await web.shows("Subjects: not shown, because you do not have permission");
+    assert.deepEqual(await web.main.locator(".tabs a").allInnerTexts(), ["Your access"]);
     await web.shows('read and write etcd keys with the prefix "/web/"');
     assert.doesNotMatch(await web.text(), /x1000|\beve\b/);
     await web.check();
-    await web.click("Roles");
+    await web.go("access/roles");
     await web.shows("etcd roles: not shown");
-    await web.click("Tokens");
+    await web.go("access/tokens");
     await web.shows("Tokens: not shown");
     await web.click("Your access");
     await web.shows("lease-grant");
@@ -226,7 +226,7 @@ describe("holdfast server", () => {
     await web.check();
     await web.go("access/check?name=eve&verb=read&resource=a");
     await web.shows("The answer: not shown");
-    await section(web, "Audit log");
+    await web.go("audit");
     await web.shows("requires the role auditor or admin");
     await web.close();
     await tab.go("audit?actor=web&outcome=refused");

@@ -215,8 +215,8 @@ test("without --write or without permission, nothing can be revoked", async () =
   await auditor.go(preview);
   await auditor.shows("You do not have permission to revoke");
   for (const other of [reader, auditor]) assert.equal(await other.main.locator("form[method=post]").count(), 0);
-  for (const title of ["Certificates", "CAs"]) {
-    await visit(title, app);
+  for (const path of ["certificates", "authorities"]) {
+    await app.go(path);
     await app.shows("You do not have permission");
   }
   await Promise.all([reader, app, auditor].map((other) => other.close()));

@@ -138,12 +138,18 @@ describe("holdfast server", () => {
     assert.deepEqual(["keys/edit", "keys/delete", "kv/edit", "kv/delete"].filter((path) => !changes.includes(path)), []);
   });
 
+  test("a search for a host finds the wildcard that covers it", async () => {
+    const admin = await Crawler.signIn(await startUI(host));
+    assert.match((await admin.request("certificates?q=www.shop.example.com", "the test")).html, /\*\.shop\.example\.com/);
+    assert.doesNotMatch((await admin.request("certificates?q=a.www.shop.example.com", "the test")).html, /\*\.shop\.example\.com/);
+  });
+
   test("the navigation and the actions follow a change of permissions, and outlast the cluster", async () => {
     const tab = await openUI(host, ...(await add("changing", "--etcd-ro", "/app/")));
     /** @type {(name: string) => import("playwright-core").Locator} */
     const entry = (name) => tab.page.locator(".sidebar").getByRole("link", { name, exact: true });
     await entry("Audit log").waitFor({ state: "hidden" });
-    assert.equal(await tab.page.locator(".sidebar").getByText("Discovery").isVisible(), true);
+    assert.equal(await entry("etcd keys").isVisible(), true);
     await tab.go("keys/edit?key=/app/own/color");
     await tab.shows('You lack the permission etcd:write for "/app/own/color"');
     assert.equal(await tab.main.getByRole("button", { name: "Save" }).count(), 0);

@@ -102,11 +102,7 @@ func (p piece) target() address {
 		return address{http.MethodPost, action}
 	}
 
-	names := []string{"href", "data-load", "data-download"}
-	if _, optional := p.attribute("data-quiet"); optional {
-		names = append(names, "data-src") // Other parts explain a refusal themselves.
-	}
-	for _, name := range names {
+	for _, name := range []string{"href", "data-src", "data-load", "data-download"} {
 		if to, ok := p.attribute(name); ok {
 			return address{http.MethodGet, to}
 		}
@@ -144,18 +140,15 @@ func endOf(pieces []piece, start int) int {
 }
 
 // restrict removes from a rendered view what the user may not use, so that no template has to check
-// permissions. Buttons and tabs disappear. Other links keep their text, and a form keeps its fields,
+// permissions. Buttons, tabs and parts disappear. Other links keep their text, and a form keeps its fields,
 // and both state the reason. This is a courtesy: only the cluster enforces permissions.
 func (r *Request) restrict(markup string) string {
 	pieces := piecesOf(markup)
 	page := address{r.Method, strings.TrimPrefix(r.URL.RequestURI(), "/")}
 	var offered []address
 	for _, p := range pieces {
-		switch to := p.target(); to.method {
-		case http.MethodGet:
-			offered = append(offered, to)
-		case http.MethodPost:
-			offered = append(offered, to, page) // The page's address may say more than the form's.
+		if to := p.target(); to != (address{}) {
+			offered = append(offered, to, page)
 		}
 	}
 	reasons := r.beyond(offered)
@@ -173,7 +166,10 @@ func (r *Request) restrict(markup string) string {
 		to := p.target()
 		reason := reasons[to]
 		if reason == "" && to.method == http.MethodPost {
-			reason = reasons[page]
+			reason = reasons[page] // The page's address may say more than the form's.
+		}
+		if _, isPart := p.attribute("data-src"); isPart && reasons[page] != "" {
+			reason = "" // The user has typed the page's address, and its parts explain the refusal.
 		}
 		reason = template.HTMLEscapeString(reason)
 

@@ -20,7 +20,7 @@ func TestQuestionsAgreeWithDecide(t *testing.T) {
 		{Space: Key, Name: "b", Access: AllowWrite},
 	})}}}
 	who := NewHolder("app", Certificate{}, RoleClient, false)
-	suffixes := []string{"", "a", "b", "c", "aa", "ab", "abc"}
+	suffixes := []string{"", "a", "b", "c", "aa", "ab", "bc", "abc"}
 
 	for _, space := range []Space{EtcdKey, Key} {
 		for _, verb := range []Verb{Read, Write} {
