@@ -109,10 +109,10 @@ for (const [path, store] of Object.entries(stores)) {
     await check();
 
     await tab.click("Space used");
-    await tab.shows("in 122 keys. The scan is complete.");
-    assert.deepEqual((await names()).slice(0, 4), ["only/one/", "flat/", "Other keys", "top/app/only/one/child"]);
-    await check();
-    await tab.click("top/app/only/one/child");
+    assert.match(tab.page.url(), /usage\/prefixes\?keyspace=.*prefix=top/);
+    await tab.shows("flat/");
+
+    await tab.go(`${path}/key?key=top/app/only/one/child`);
     await tab.click("Show more");
     await tab.shows("y".repeat(40_000));
   });
@@ -350,7 +350,7 @@ test("a read-only console of a user who may read one prefix", async () => {
   await limited.click("mine");
   await limited.shows("This console is read-only");
   assert.equal(await limited.main.getByRole("link", { name: "Edit" }).count(), 0);
-  for (const page of ["keys/key?key=/y/theirs", "keys/space", "keys/live", "keys/search?q=e", "keys/key/file?key=/y/theirs", "keys/folder/file?prefix=/"]) {
+  for (const page of ["keys/key?key=/y/theirs", "keys/deleted", "keys/live", "keys/search?q=e", "keys/key/file?key=/y/theirs", "keys/folder/file?prefix=/"]) {
     await limited.go(page);
     await limited.shows("You do not have permission");
   }

@@ -75,7 +75,7 @@ func (p place) GetCommand(at int64) []string {
 
 // UndoCommand brings back the key as of a revision, if it does not exist.
 func (p place) UndoCommand(at int64) []string {
-	return []string{"undo", "--keyspace", p.scope(true).Keyspace, "--exact-key", p.Name, "--at", fmt.Sprint(at)}
+	return []string{"undo", "--keyspace", p.Keyspace(), "--exact-key", p.Name, "--at", fmt.Sprint(at)}
 }
 
 // pipeline is a command with the text that precedes it on the command line.

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -43,11 +44,7 @@ func (d deletion) Row() row { return rowOf(d.Last) }
 
 // scope selects the key p, or all keys with the prefix p.
 func (p place) scope(exact bool) admintypes.UndoScope {
-	scope := admintypes.UndoScope{Keyspace: admintypes.KeyspaceConsulKV, Prefix: []byte(p.Name), Exact: exact}
-	if p.Etcd {
-		scope.Keyspace = admintypes.KeyspaceEtcd
-	}
-	return scope
+	return admintypes.UndoScope{Keyspace: p.Keyspace(), Prefix: []byte(p.Name), Exact: exact}
 }
 
 func readUndo(ctx context.Context, r *web.Request, q admintypes.UndoRead) (admintypes.UndoPage, error) {
@@ -65,6 +62,10 @@ func readUndo(ctx context.Context, r *web.Request, q admintypes.UndoRead) (admin
 		return page, errNoHistory
 	case fault.OutOfRange:
 		return page, errCompacted
+	case fault.Unavailable: // A Consul client agent has no state, which is no outage.
+		if _, statusErr := api.Status.Call(ctx, r.Cluster, api.None{}); errors.Is(statusErr, backend.ErrNotServed) {
+			return page, errNoHistory
+		}
 	}
 	return page, err
 }
@@ -190,8 +191,8 @@ func (k *keyspace) undelete(r *web.Request) (web.View, error) {
 	change := admintypes.UndoChange{Key: []byte(p.Name), Value: []byte(d.Last.Value), Flags: d.Last.Flags}
 	w := admintypes.UndoWrite{UndoScope: p.scope(true), Since: d.Revision, Changes: []admintypes.UndoChange{change}}
 	result, err := api.WriteUndo.Call(ctx, r.Cluster, w)
-	if err != nil && (fault.From(err).Kind == fault.Unavailable || errors.Is(err, context.DeadlineExceeded)) {
-		err = fault.Advise(err, fault.From(err).WithHint("the key may have been restored; it is safe to try again"))
+	if err != nil && fault.From(err).Kind == fault.Unavailable {
+		err = fault.Advise(err, fault.From(err).WithHint("it is safe to try again, because a restore never overwrites a key"))
 	}
 	if err != nil {
 		return web.View{}, err

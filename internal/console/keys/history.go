@@ -155,7 +155,8 @@ func (k *keyspace) restore(r *web.Request) (web.View, error) {
 	w.value = p.Entry.Value
 	ctx, cancel := r.Brief()
 	defer cancel()
-	done, _, err := apply(ctx, k.open(r), w)
+	done, current, err := apply(ctx, k.open(r), w)
+	done = done || current.Exists() && current.Value == w.value // as after a restore whose reply was lost
 	if err == nil && !done {
 		return k.confirmRestore(r)
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -60,7 +61,6 @@ func (k *keyspace) routes() map[string]web.Handler {
 	return map[string]web.Handler{
 		get:             k.browse,
 		get + "/search": k.search, get + "/search/step": k.searchStep,
-		get + "/space": k.space, get + "/space/step": k.spaceStep,
 		get + "/live": k.live, get + "/live/step": k.liveStep,
 		get + "/key": k.key, get + "/key/value": k.value, get + "/key/file": k.download,
 		get + "/history": k.history, get + "/history/diff": k.diff,
@@ -114,6 +114,14 @@ func (p place) narrow(filter string) place {
 
 // URL returns the address of one of the keyspace's pages.
 func (k *keyspace) URL(page string) string { return strings.TrimSuffix(k.Path+"/"+page, "/") }
+
+// Keyspace returns the name of the store in the admin API.
+func (k *keyspace) Keyspace() string {
+	if k.Etcd {
+		return admintypes.KeyspaceEtcd
+	}
+	return admintypes.KeyspaceConsulKV
+}
 
 // title returns the title of a browser tab.
 func (p place) title(page string) string {

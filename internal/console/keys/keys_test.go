@@ -1,9 +1,6 @@
 package keys
 
 import (
-	"encoding/base64"
-	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -41,50 +38,6 @@ func TestObjectOf(t *testing.T) {
 	} {
 		if got := objectOf("/registry/example.com/widgets/a/b", value); got == nil || *got != want {
 			t.Errorf("objectOf(%q) = %+v", value, got)
-		}
-	}
-}
-
-// TestTallyIsExactAcrossSteps resumes a scan from its URL after every few keys.
-func TestTallyIsExactAcrossSteps(t *testing.T) {
-	t.Parallel()
-	var keys []string
-	for i := range 3000 {
-		keys = append(keys, fmt.Sprintf("/registry/pods/ns%d/%d", i%3, i), fmt.Sprintf("small%d/\xff/x", i%500))
-	}
-	slices.Sort(keys)
-	var sum tally
-	for i, key := range keys {
-		if sum.add(key, key, int64(len(key))); i%137 == 0 {
-			var err error
-			if sum, err = decodeTally(sum.encode()); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	rows := sum.Root.rows("", 0, sum.Root.Bytes)
-	if rows[0].Label != "/registry/pods/" || rows[1].Depth != 1 || len(rows) != topFolders+4 || len(sum.encode()) > 8<<10 {
-		t.Errorf("got %+v", rows)
-	}
-	for _, row := range rows[:len(rows)-1] {
-		var size int64
-		for _, key := range keys {
-			if strings.HasPrefix(key, row.Prefix) {
-				size += int64(len(key))
-			}
-		}
-		if row.Bytes != size {
-			t.Errorf("%q has %d bytes, not %d", row.Prefix, size, row.Bytes)
-		}
-	}
-}
-
-func TestTallyFromURLIsBounded(t *testing.T) {
-	t.Parallel()
-	for _, folders := range [][]*usage{slices.Repeat([]*usage{{}}, maxFolders), {{Name: make([]byte, usageName+1)}}} {
-		data, _ := json.Marshal(tally{Root: usage{Folders: folders}})
-		if _, err := decodeTally(base64.RawURLEncoding.EncodeToString(data)); err == nil {
-			t.Errorf("accepted %.80s", data)
 		}
 	}
 }
@@ -147,21 +100,6 @@ func FuzzValue(f *testing.F) {
 			t.Errorf("no difference between %q and %q", other, value)
 		}
 		unescape(value)
-	})
-}
-
-func FuzzTally(f *testing.F) {
-	var seed tally
-	seed.add("a/b/c", "a/b/c", 5)
-	f.Add(seed.encode())
-	f.Add("eyJyIjp7ImYiOltudWxsXX19") // a folder that is null
-	f.Fuzz(func(t *testing.T, text string) {
-		fuzztest.Limit(t, len(text))
-		if sum, err := decodeTally(text); err == nil {
-			sum.add("a/b", "a/b", 1)
-			sum.Root.rows("", 0, sum.Root.Bytes)
-			sum.encode()
-		}
 	})
 }
 

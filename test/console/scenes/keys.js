@@ -33,7 +33,7 @@ export const pages = {
   keys: (tab) => tab.go("keys"),
   "keys-folder": async (tab) => (await tab.go("keys"), tab.follow('tbody a[href^="keys?"]')),
   "keys-search": (tab) => scan(tab, "keys/search?q=web", /is complete|More matches/),
-  "keys-space": (tab) => scan(tab, "keys/space", /is complete/),
+  "keys-deleted": (tab) => tab.go("keys/deleted"),
   "keys-live": (tab) => tab.go("keys/live"),
   "keys-key": (tab) => openKey(tab, "keys"),
   "keys-history": async (tab) => (await openKey(tab, "keys")) && tab.follow('.tabs a[href^="keys/history"]'),
@@ -43,7 +43,7 @@ export const pages = {
   "keys-delete-folder": async (tab) => (await pages["keys-folder"](tab)) && tab.follow('a[href^="keys/folder/delete"]'),
   kv: (tab) => tab.go("kv"),
   "kv-folder": async (tab) => (await tab.go("kv"), tab.follow('tbody a[href^="kv?"]')),
-  "kv-space": (tab) => scan(tab, "kv/space", /is complete/),
+  "kv-deleted": (tab) => tab.go("kv/deleted"),
   "kv-key": (tab) => openKey(tab, "kv"),
 };
 
