@@ -109,8 +109,8 @@ for (const [path, store] of Object.entries(stores)) {
     await check();
 
     await tab.click("Space used");
-    assert.match(tab.page.url(), /usage\/prefixes\?keyspace=.*prefix=top/);
-    await tab.shows("flat/");
+    assert.match(tab.page.url(), /usage\/prefixes\?keyspace=/);
+    await tab.shows("top/");
 
     await tab.go(`${path}/key?key=top/app/only/one/child`);
     await tab.click("Show more");

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -233,16 +232,6 @@ func (f *feed) await(ctx context.Context, c *clientv3.Client, watch clientv3.Wat
 			return nil
 		}
 	}
-}
-
-// databaseSize returns the size of the member's database, or 0 if the user may not see it.
-func (e etcdStore) databaseSize(ctx context.Context) (size int64) {
-	_ = e.cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		status, err := etcdserverpb.NewMaintenanceClient(c.ActiveConnection()).Status(ctx, &etcdserverpb.StatusRequest{})
-		size = status.GetDbSize()
-		return err
-	})
-	return size
 }
 
 // explain adds a hint to a refusal of the etcd API, which does not filter ranges.
