@@ -77,7 +77,7 @@ describe("holdfast server", () => {
     const limited = await openUI(host, "--client-cert", file(/^(?!ca)(?!.*key).*\.(crt|pem)$/), "--client-key", file(/key/));
     await limited.go("usage");
     await limited.shows("You do not have permission");
-    await limited.click("By prefix");
+    await limited.go("usage/prefixes");
     await limited.shows("You may not read all keys");
     await limited.check();
     await limited.main.getByLabel("Prefix", { exact: true }).fill("/shop/");

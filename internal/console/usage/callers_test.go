@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/console/web"
 )
 
 func TestChartShowsRatesAndSkipsTheReturnOfAMember(t *testing.T) {
@@ -23,7 +24,7 @@ func TestChartShowsRatesAndSkipsTheReturnOfAMember(t *testing.T) {
 		}, start.Add(time.Duration(i)*2*time.Second))
 	}
 	got := plot(points, columns()[0])
-	want := []series{{caller{Name: "shop"}, "5", "M0.0,50.0h0M200.0,0.0h0L300.0,75.0h0"}}
+	want := []series{{web.Caller{Name: "shop"}, "5", "M0.0,50.0h0M200.0,0.0h0L300.0,75.0h0"}}
 	if got.Top != "20" || !slices.Equal(got.Series, want) {
 		t.Errorf("the chart is %+v, want the top 20 and the series %+v", got, want)
 	}
