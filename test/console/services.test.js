@@ -239,7 +239,7 @@ test("an etcd lock is held by the oldest key, and its lease can be revoked", asy
   await contend(host, "/election", 0xf1, "second-leader");
   await open(tab, "Locks");
   await filter(tab, "/election");
-  await tab.shows(/\/election\s+Held\s+\S+ subject\s+00000000000000f2\s*1/);
+  await tab.shows(/\/election\s+Held\s+\S+ subject\s*00000000000000f2\s*1/);
   await tab.click("/election");
   await lists(tab, "/election/f2", "/election/f1");
   assert.match(await runEquivalent(tab), /^\/election\/f2\s+\/election\/f1/);
@@ -254,7 +254,7 @@ test("an etcd lock is held by the oldest key, and its lease can be revoked", asy
   await lists(tab, "/election/f2");
   await tab.act("Revoke lease", "Revoked the lease 00000000000000f2.");
   await open(tab, "Locks");
-  await tab.shows(/\/election\s+Held\s+\S+ subject\s+00000000000000f1\s*0/);
+  await tab.shows(/\/election\s+Held\s+\S+ subject\s*00000000000000f1\s*0/);
 });
 
 test("a user sees only what the permissions allow, and cannot end another's session", async () => {
