@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/console/web"
 )
 
@@ -60,13 +61,13 @@ func (k *keyspace) routes() map[string]web.Handler {
 	return map[string]web.Handler{
 		get:             k.browse,
 		get + "/search": k.search, get + "/search/step": k.searchStep,
-		get + "/space": k.space, get + "/space/step": k.spaceStep,
 		get + "/live": k.live, get + "/live/step": k.liveStep,
 		get + "/key": k.key, get + "/key/value": k.value, get + "/key/file": k.download,
 		get + "/history": k.history, get + "/history/diff": k.diff,
 		get + "/new": k.create, get + "/edit": k.edit, get + "/edit/fields": k.editFields, post + "/edit": k.save,
 		get + "/delete": k.confirmDelete, post + "/delete": k.delete,
 		get + "/restore": k.confirmRestore, post + "/restore": k.restore,
+		get + "/deleted": k.deleted, get + "/undelete": k.confirmUndelete, post + "/undelete": k.undelete,
 		get + "/folder/download": k.confirmDownload, get + "/folder/file": k.downloadFolder,
 		get + "/folder/delete": k.confirmDeleteFolder, post + "/folder/delete": k.deleteFolder,
 	}
@@ -113,6 +114,14 @@ func (p place) narrow(filter string) place {
 
 // URL returns the address of one of the keyspace's pages.
 func (k *keyspace) URL(page string) string { return strings.TrimSuffix(k.Path+"/"+page, "/") }
+
+// Keyspace returns the name of the store in the admin API.
+func (k *keyspace) Keyspace() string {
+	if k.Etcd {
+		return admintypes.KeyspaceEtcd
+	}
+	return admintypes.KeyspaceConsulKV
+}
 
 // title returns the title of a browser tab.
 func (p place) title(page string) string {
