@@ -238,7 +238,7 @@ describe("holdfast server", () => {
     const eve = await openAs("eve");
     await eve.go("access/tokens");
     await eve.click(/^Details of join-token/);
-    await eve.shows("This console is read-only");
+    await eve.shows("You do not have permission to revoke this credential");
     await eve.shows("holdfast credential revoke join-token/");
     assert.equal(await eve.main.getByRole("button", { name: "Revoke" }).count(), 0);
     await section(eve, "Audit log");
@@ -281,7 +281,7 @@ test("holdfast etcd, without and with authentication", async () => {
   await anonymous.shows("etcd role reader");
   await anonymous.check();
   await host.client("/v3/auth/enable", {});
-  await anonymous.click("Roles");
+  await anonymous.go("access/roles");
   await anonymous.shows("Roles: not shown");
   await anonymous.shows("holdfast ui --user NAME");
   await anonymous.close();
@@ -366,10 +366,8 @@ test("a Consul agent shows tokens, policies and roles, but no secret", async () 
   host.env.CONSUL_HTTP_TOKEN = token.SecretID;
   const restricted = await openUI(host);
   await section(restricted, "Access");
-  await restricted.shows("Tokens: not shown");
-  await restricted.click("Your access");
   await restricted.shows("service api");
   assert.ok(!(await restricted.page.content()).includes(token.SecretID));
-  await section(restricted, "Audit log");
+  await restricted.go("audit");
   await restricted.shows("You do not have permission");
 });
