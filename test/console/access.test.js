@@ -309,7 +309,7 @@ test("holdfast etcd, without and with authentication", async () => {
   };
   const app = await openUI(host, "--user", "app");
   await section(app, "Access");
-  await app.shows("Users: not shown");
+  await app.shows("Your permissions");
   await setPassword("app", "secret");
   await app.click("Your access");
   await app.shows("You are the user app");
