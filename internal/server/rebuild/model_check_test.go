@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"regexp"
@@ -185,8 +186,26 @@ func (f *family) restoreAndDiscard(p point, codes []seal.Secret) {
 
 func (f *family) checkAnyPoint() {
 	if points := f.points(); len(points) > 0 {
-		f.restoreAndDiscard(pick(f, points), f.codes)
+		p := pick(f, points)
+		f.restoreAndDiscard(p, f.listedCodes(p))
 	}
+}
+
+// listedCodes returns only the recovery codes that the listing names for p, as the console does.
+func (f *family) listedCodes(p point) []seal.Secret {
+	listing, err := backupplan.List(f.t.Context(), f.bucket, bucketURL, f.now)
+	f.check(err)
+	var ids []string
+	for _, period := range listing.Periods() {
+		if period.History == p.history {
+			ids = append(ids, listing.Codes(period, cmp.Or(p.at, period.Until))...)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(f.codes), func(code seal.Secret) bool {
+		kek, err := seal.RecoveryKEK(code)
+		f.check(err)
+		return !slices.Contains(ids, kek.ID())
+	})
 }
 
 // checkSuperseded checks that the current recovery code restores the cluster that an admin has chosen.

@@ -55,7 +55,7 @@ func TestModel(t *testing.T) {
 			f.checkRequestIsInert()
 			f.checkSuperseded()
 			for _, p := range f.points() {
-				f.restoreAndDiscard(p, f.codes)
+				f.restoreAndDiscard(p, f.listedCodes(p))
 			}
 		})
 	}
