@@ -121,7 +121,12 @@ test("the verdict is withdrawn while a proxy fails or holds the replies", async 
     return shown;
   });
 
-  for (const disturb of [() => (proxy.replace = () => badGateway), () => (proxy.holds = () => true)]) {
+  const disturbances = [
+    () => (proxy.replace = () => badGateway),
+    () => (proxy.replace = () => ({ status: 503, type: "application/json", body: '{"message": "no healthy upstream"}' })),
+    () => (proxy.holds = () => true),
+  ];
+  for (const disturb of disturbances) {
     await eventually("No problems found");
     disturb();
     await eventually("The current health of the cluster is unknown");

@@ -139,15 +139,17 @@ test("an overloaded destination is reported while the cluster is idle", realS3, 
 });
 
 test("the commands of an answer work after the recovery code was replaced", async () => {
+  /** @type {(status: any) => string} */
+  const fileOf = ({ recovery }) => `${recovery.code.replace(":", "-")}.code`;
   const wanted = await backUp("wanted");
   const earlier = await status();
-  writeFileSync(join(host.dir, `${earlier.recovery.code}.code`), firstCode);
+  writeFileSync(join(host.dir, fileOf(earlier)), firstCode);
   await host.holdfast("rotate", "backup", "--yes", "--code-out", "new.code");
   const later = await until("a full backup with the new code", async () => {
     const now = await status();
     return now.progress.base && now.progress.base !== earlier.progress.base && now;
   });
-  await paste(host, `mv new.code ${later.recovery.code}.code`);
+  await paste(host, `mv new.code ${fileOf(later)}`);
 
   await tab.go(`backups?at=${wanted}`);
   await tab.shows("Yes, you can restore");

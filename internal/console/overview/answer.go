@@ -2,6 +2,7 @@ package overview
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -102,13 +103,19 @@ func (l *listing) way(p period, at time.Time) way {
 	}
 	if w.Identity || len(w.Codes) > 1 { // Otherwise the command asks for the code.
 		for _, id := range w.Codes {
-			words = append(words, "--code-file", id+".code")
+			words = append(words, "--code-file", codeFile(id))
 		}
 	}
 
 	w.Command = shell.Join(slices.Concat(words, []string{"--data-dir", "restored.data"})...)
 	w.Drill = shell.Join(slices.Concat(words, []string{"--drill", "--data-dir", "drill.data"})...)
 	return w
+}
+
+// codeFile returns a portable file name for a recovery code. The ID comes from the destination, so it
+// must not choose the directory.
+func codeFile(id string) string {
+	return strings.NewReplacer(":", "-", "/", "-", `\`, "-").Replace(id) + ".code"
 }
 
 // codes is like Listing.Codes, but includes a code that is too new for the listing. Its first backup
