@@ -73,6 +73,7 @@ for (const name of /** @type {const} */ (["ui", "agent"])) {
 
       proxy.recover();
       await tab.act("Save", `Saved ${key}.`);
+      await tab.main.locator("textarea").waitFor({ state: "detached" });
       assert.equal(await valueOf(key), "edited");
       assert.deepEqual(tab.faults, []);
     });
@@ -90,6 +91,7 @@ for (const name of /** @type {const} */ (["ui", "agent"])) {
 
       proxy.recover();
       await tab.page.getByText(`Saved ${key}.`).waitFor();
+      await tab.main.locator("textarea").waitFor({ state: "detached" });
     });
 
     test("a page that meets the proxy's error page loads when the console responds again", async () => {
