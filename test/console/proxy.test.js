@@ -73,6 +73,7 @@ for (const name of /** @type {const} */ (["ui", "agent"])) {
 
       proxy.recover();
       await tab.act("Save", `Saved ${key}.`);
+      await tab.main.locator("textarea").waitFor({ state: "detached" });
       assert.equal(await valueOf(key), "edited");
       assert.deepEqual(tab.faults, []);
     });
@@ -90,6 +91,7 @@ for (const name of /** @type {const} */ (["ui", "agent"])) {
 
       proxy.recover();
       await tab.page.getByText(`Saved ${key}.`).waitFor();
+      await tab.main.locator("textarea").waitFor({ state: "detached" });
     });
 
     test("a page that meets the proxy's error page loads when the console responds again", async () => {
@@ -121,7 +123,12 @@ test("the verdict is withdrawn while a proxy fails or holds the replies", async 
     return shown;
   });
 
-  for (const disturb of [() => (proxy.replace = () => badGateway), () => (proxy.holds = () => true)]) {
+  const disturbances = [
+    () => (proxy.replace = () => badGateway),
+    () => (proxy.replace = () => ({ status: 503, type: "application/json", body: '{"message": "no healthy upstream"}' })),
+    () => (proxy.holds = () => true),
+  ];
+  for (const disturb of disturbances) {
     await eventually("No problems found");
     disturb();
     await eventually("The current health of the cluster is unknown");
