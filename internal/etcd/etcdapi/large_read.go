@@ -73,7 +73,8 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 	if !cut {
 		l.share.Sized()
 	}
-	r.Continues, r.Serializable = true, true // the first read was already audited, and later reads on this member cannot be staler
+	r.Serializable = true            // later reads on this member cannot be staler
+	r.Continues = r.Query.Limit <= 0 // the first read was audited, but with a limit, a repetition can reach further
 	for begun := 1; ; begun++ {
 		if !l.share.TryGrow(l.expectRange(page, r.Query.Limit)) { // drop the page while waiting, and read it again afterwards
 			page.Release()

@@ -28,6 +28,16 @@ type auditTrail struct {
 	data  dataAudit
 }
 
+// AuditPrefixes returns the prefixes of the keys whose reads and writes this member records. The
+// result is not nil.
+func (a *auditTrail) AuditPrefixes() []string {
+	prefixes := []string{}
+	for _, span := range a.data.spans {
+		prefixes = append(prefixes, string(span.Start))
+	}
+	return prefixes
+}
+
 func newAuditTrail(env *common, o *Options) *auditTrail {
 	a := &auditTrail{common: env, audit: o.Audit}
 	a.data = dataAudit{trail: a, boot: o.Boot}
@@ -66,19 +76,37 @@ func (a *auditTrail) event(who policy.Principal, action, subject, outcome string
 	}
 	if who.Kind() == policy.Nobody {
 		e.Who = who.String()
+		e.Who = e.Principal() // on the public port, the subject names the holder of the credential
 	}
 	return e
+}
+
+// isDenial reports whether err is an authentication or permission error.
+func isDenial(err error) bool {
+	kind := fault.From(err).Kind
+	return kind == fault.Denied || kind == fault.Unauthenticated || errors.Is(err, fault.ErrUserEmpty) || errors.Is(err, state.ErrAuthOldRevision)
+}
+
+// refusedAction returns the action under which the failure of r is recorded.
+func (b *base) refusedAction(who policy.Principal, r state.Request, err error) string {
+	if !isDenial(err) {
+		return state.Name(r)
+	}
+	g := b.acquire()
+	defer g.release()
+	if b.stopped.Load() {
+		return state.Name(r)
+	}
+	return g.machine.DeniedName(who, r)
 }
 
 // refused records a denied request if err is an authentication or permission error. It ignores
 // other errors.
 func (a *auditTrail) refused(who policy.Principal, action string, err error) {
-	f := fault.From(err)
-	switch {
-	case f.Kind == fault.Denied, f.Kind == fault.Unauthenticated, errors.Is(err, fault.ErrUserEmpty), errors.Is(err, state.ErrAuthOldRevision):
-	default:
+	if !isDenial(err) {
 		return
 	}
+	f := fault.From(err)
 	a.stats.refusals.Add(1)
 	subject := f.AuditNote()
 	if who.Token() != "" {

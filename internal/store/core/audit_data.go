@@ -22,14 +22,16 @@ type dataAudit struct {
 	spans []storage.Span // one for each prefix
 }
 
-// maxImpliedKeys is the number of events for keys that a request changes without naming them, such
-// as the keys of a lease. One more event summarizes the rest.
+// maxImpliedKeys is the number of events for keys that a request changes or lists without naming
+// them, such as the keys of a lease. The rest is summarized.
 const maxImpliedKeys = 100
 
 func (d *dataAudit) enabled() bool { return len(d.spans) > 0 }
 
-func (d *dataAudit) covers(e mvcc.Event) bool {
-	return slices.ContainsFunc(d.spans, func(s storage.Span) bool { return s.Contains(e.KV.Key) })
+func (d *dataAudit) covers(e mvcc.Event) bool { return d.coversKey(e.KV.Key) }
+
+func (d *dataAudit) coversKey(key []byte) bool {
+	return slices.ContainsFunc(d.spans, func(s storage.Span) bool { return s.Contains(key) })
 }
 
 // note records an event whose subject ends with suffix, even if the keys are truncated.
@@ -63,7 +65,7 @@ func (d *dataAudit) noteRange(who policy.Principal, space mvcc.SpaceID, span sto
 	case mvcc.SpaceEtcd:
 		d.noteSpan(who, "range", span, revision)
 	case mvcc.SpaceConsulKV:
-		d.noteSpan(who, "consul kv read", span, revision)
+		d.noteSpan(who, actionConsulRead, span, revision)
 	}
 }
 
@@ -77,17 +79,6 @@ func revisionRead(q *mvcc.Query, current int64) int64 {
 
 func (d *dataAudit) noteWatch(who policy.Principal, span storage.Span, from int64) {
 	d.noteSpan(who, "watch", span, from)
-}
-
-// noteLookup records a query that has been answered with the given index.
-func (d *dataAudit) noteLookup(who policy.Principal, q *catalog.Query, index uint64) {
-	if !d.enabled() {
-		return
-	}
-	space, spans := catalog.Watched(*q)
-	for _, span := range spans {
-		d.noteRange(who, space, span, int64(index))
-	}
 }
 
 // noteApplied records the requests that this member has proposed since it started. It runs in the
@@ -157,7 +148,7 @@ func (d *dataAudit) noteTxn(who policy.Principal, t *state.Txn, res *state.TxnRe
 		var changed []mvcc.Event
 		switch r := res.Results[i]; {
 		case op.Range != nil:
-			d.noteSpan(who, "txn range", op.Range.Span, revisionRead(op.Range, revision))
+			d.noteSpan(who, "txn range", spanRead(op.Range, r.Range), revisionRead(op.Range, revision))
 		case op.Put != nil:
 			_, events = cutEvents(events, 1)
 			d.noteSpan(who, "txn put", storage.KeySpan(op.Put.Key), revision)
@@ -177,8 +168,8 @@ func cutEvents(events []mvcc.Event, n int64) (first, rest []mvcc.Event) {
 	return events[:n], events[n:]
 }
 
-// noteConsulTxn records the reads of a batch and the KV entries that it has changed. A batch without
-// KV writes changes entries only by ending sessions.
+// noteConsulTxn records the single keys that a batch has read and the KV entries that it has changed.
+// A batch without KV writes changes entries only by ending sessions.
 func (d *dataAudit) noteConsulTxn(who policy.Principal, ops []catalog.Op, out *catalog.Outcome, changes changeLog) {
 	if len(out.Failures) > 0 {
 		return
@@ -190,7 +181,7 @@ func (d *dataAudit) noteConsulTxn(who policy.Principal, ops []catalog.Op, out *c
 		case op.Verb.Writes():
 			cause, named[op.Pair.Key] = "consul kv", true
 		case op.Verb == catalog.KVGetTree:
-			d.noteRange(who, mvcc.SpaceConsulKV, state.PrefixSpan(op.Pair.Key), out.KVAfter)
+			// The result is not filtered yet; see noteTrees.
 		default:
 			d.noteRange(who, mvcc.SpaceConsulKV, storage.KeySpan([]byte(op.Pair.Key)), out.KVAfter)
 		}
@@ -253,7 +244,11 @@ func (d *dataAudit) noteOmitted(who policy.Principal, action string, o *omittedK
 	if o.last != o.first {
 		suffix += fmt.Sprintf(" through %d", o.last)
 	}
-	d.note(who, action, fmt.Sprintf("%d more keys from %q through %q", o.count, o.lowest, o.highest), suffix)
+	d.note(who, action, summarizeKeys(o.count, o.lowest, o.highest), suffix)
+}
+
+func summarizeKeys(count int, lowest, highest []byte) string {
+	return fmt.Sprintf("%d more keys from %q through %q", count, lowest, highest)
 }
 
 // changeLog holds the events of consecutive revisions of one space.

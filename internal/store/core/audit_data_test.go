@@ -75,7 +75,10 @@ func TestDenialsNameTheKeyOnlyInTheAuditLog(t *testing.T) {
 	_, err = m.Delete(m.ctx, shop, &state.Delete{Space: mvcc.SpaceEtcd, Span: span("orders/", "orders0")})
 	denied("delete"+write+`"orders/" to "orders0"`, err)
 	_, err = m.Txn(m.ctx, shop, &state.Txn{Space: mvcc.SpaceEtcd, Success: []state.Op{{Put: put("shop/a", 0)}, {Put: put("orders/3", 0)}}}, false)
-	denied("txn"+write+`"orders/3"`, err)
+	denied("txn put"+write+`"orders/3"`, err)
+	nested := &state.Txn{Space: mvcc.SpaceEtcd, Failure: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceEtcd, Span: span("orders/3", "")}}}}
+	_, err = m.Txn(m.ctx, shop, &state.Txn{Space: mvcc.SpaceEtcd, Success: []state.Op{{Put: put("shop/a", 0)}, {Txn: nested}}}, false)
+	denied("txn delete"+write+`"orders/3"`, err)
 	stream := m.NewWatchStream(shop, mvcc.SpaceEtcd)
 	defer stream.Close()
 	_, err = stream.Watch(watch.Request{Span: span("orders/4", "")})
@@ -105,7 +108,10 @@ func TestConsulDenialsNameTheKey(t *testing.T) {
 	m.audit.take()
 	_, err := m.Discover(m.ctx, who, []catalog.Op{kvSet("shop/a", ""), kvSet("orders/1", "")})
 	want(t, err, state.ErrPermissionDenied)
-	m.wantAudited(`consul kv token with AccessorID 't' lacks permission 'key:write' on "orders/1"`)
+	m.wantAudited(`consul kv put token with AccessorID 't' lacks permission 'key:write' on "orders/1"`)
+	_, err = m.Discover(m.ctx, who, []catalog.Op{kvSet("shop/a", ""), kvDelete("orders/1")})
+	want(t, err, state.ErrPermissionDenied)
+	m.wantAudited(`consul kv delete token with AccessorID 't' lacks permission 'key:write' on "orders/1"`)
 
 	m.changeAccess(access.Create, &access.Subject{Name: "web", Rules: []policy.Rule{prefixRule(policy.EtcdKey, "web/", policy.AllowWrite)}})
 	m.audit.take()
@@ -115,7 +121,7 @@ func TestConsulDenialsNameTheKey(t *testing.T) {
 		want(t, err, state.ErrPermissionDenied)
 		_, err = m.Lookups.Lookup(m.ctx, who, LookupRequest{Query: pair1("orders/2")})
 		want(t, err, state.ErrPermissionDenied)
-		m.wantAudited(`consul kv lacks permission 'key:write' on "orders/1"`, `lookup lacks permission 'key:read' on "orders/2"`)
+		m.wantAudited(`consul kv put lacks permission 'key:write' on "orders/1"`, `lookup lacks permission 'key:read' on "orders/2"`)
 	}
 	_, err = m.Lookups.Lookup(m.ctx, certified("unknown", policy.RoleClient), LookupRequest{Query: catalog.Query{Kind: catalog.QueryKeys, Name: "orders/"}})
 	want(t, err, state.ErrPermissionDenied)
@@ -290,7 +296,7 @@ func TestConsulKVIsAudited(t *testing.T) {
 		return catalog.Op{Verb: verb, Pair: &catalog.Pair{Key: key, Session: session}}
 	}
 	at := atRevision(int64(m.discoverAs(who, kvSet("shop/a", "1"), kvSet("other", "1"), op(catalog.KVGetTree, "sh", ""))))
-	if e := m.wantAudited(`consul kv read "sh" to "si"`+at, `consul kv put "shop/a"`+at)[1]; e.Token != "t" {
+	if e := m.wantAudited(`consul kv put "shop/a"`+at, `consul kv read "sh" to "si"`+at)[1]; e.Token != "t" {
 		t.Errorf("the token is %q, want t", e.Token)
 	}
 	for _, failing := range []catalog.Op{op(catalog.KVCAS, "shop/a", ""), op(catalog.KVLock, "shop/a", "unknown")} {

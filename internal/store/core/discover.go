@@ -39,7 +39,7 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 	}
 	r := &state.ConsulTxn{Ops: ops}
 	if err := c.resolve(ctx, &who); err != nil {
-		c.refused(who, state.Name(r), err)
+		c.refused(who, c.refusedAction(who, r, err), err)
 		return catalog.Outcome{}, err
 	}
 	if c.isVoid(who, ops) {
@@ -65,6 +65,7 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 	caller := Caller{Who: who, View: g.machine.PolicyView()}
 	if err == nil {
 		out.Filter(caller.MayRead)
+		c.data.noteTrees(&caller, ops, out)
 		return *out, nil
 	}
 	var denied catalog.Outcome

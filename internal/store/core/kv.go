@@ -54,7 +54,7 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 		return mvcc.Page{}, err
 	}
 	if !r.Continues {
-		c.data.noteRange(who, r.Space, r.Query.Span, revisionRead(&r.Query, page.Revision))
+		c.data.notePage(who, r.Space, &r.Query, &page)
 	}
 	return page, nil
 }
@@ -138,6 +138,8 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 	q := &r.Query
 	want, limit := q.Limit, int64(firstChunk) // want is the remainder of the caller's limit; 0 means no limit
 	q.MaxBytes = chunkBytes
+	audited := r.Continues
+	r.Continues = true // Range would take the size of the first chunk for the caller's limit
 	var count, revision int64
 	for first, sent, original := true, false, *q; ; {
 		q.Limit = chunkLimit(limit, want)
@@ -149,7 +151,10 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 		if err != nil {
 			return err
 		}
-		r.Serializable, r.Continues = true, true
+		r.Serializable = true
+		if first && !audited {
+			c.data.notePage(who, r.Space, &original, &page)
+		}
 		if first { // a chunk that is read again must keep its size
 			first, count, revision, q.NoCount = false, page.Count, page.Revision, true
 			if q.Revision <= 0 {

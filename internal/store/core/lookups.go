@@ -54,7 +54,8 @@ type Answer struct {
 	// Filtered reports that something was removed, and that the caller may be told so.
 	Filtered bool
 
-	cached *cachedAnswer // nil if the answer is not cached
+	cached     *cachedAnswer // nil if the answer is not cached
+	restricted *Caller       // the permissions that filtered the answer; nil if they cover the whole query
 }
 
 // Lookups is the part of Core that serves queries on Consul's catalog and KV store, including
@@ -90,7 +91,7 @@ func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequ
 		l.refusedSlowly(ctx, who, "lookup", err)
 		return Answer{}, err
 	}
-	l.data.noteLookup(who, &r.Query, found.Index)
+	l.data.noteLookup(who, &r.Query, &found)
 	return found, nil
 }
 
@@ -121,7 +122,8 @@ type datedAnswer struct {
 	hidden    policy.Space // see Answer.Hidden
 	filtered  bool         // see Answer.Filtered
 
-	servicesIndex uint64 // see catalog.View; 0 if it is unknown
+	restricted    *Caller // see Answer.restricted
+	servicesIndex uint64  // see catalog.View; 0 if it is unknown
 }
 
 // index returns the index to report to the caller. For an answer that depends on several keys, the
@@ -233,6 +235,7 @@ func (l *Lookups) readFiltered(m *state.Machine, who policy.Principal, work *tur
 	}
 	if !all {
 		caller.filter(r.Query, &s)
+		s.restricted = new(caller)
 	}
 	if r.Part.Address.IsValid() { // the caller must not learn which addresses hidden nodes have
 		s.hidden, s.filtered = policy.NoSpace, false
@@ -276,7 +279,7 @@ func readAnswer(m *state.Machine, work *turns.Work, q catalog.Query) (s datedAns
 
 // answerOf adds this member's information about the leader to an answer.
 func (l *Lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
-	f := Answer{Answer: s.Answer, Hidden: s.hidden, Filtered: s.filtered, cached: s.cached}
+	f := Answer{Answer: s.Answer, Hidden: s.hidden, Filtered: s.filtered, cached: s.cached, restricted: s.restricted}
 	f.Index = s.indexAfter(r.MinIndex)
 	f.KnownLeader, f.LastContact = l.leaderContact(r.Serializable)
 	return f

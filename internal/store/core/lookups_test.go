@@ -429,7 +429,7 @@ func TestLookupRights(t *testing.T) {
 		_, err = m.Servers(m.ctx, who)
 		denied(t, err)
 	}
-	if !m.audit.has("lookup", "permission denied") || !m.audit.has("consul kv", "permission denied") {
+	if !m.audit.has("lookup", "permission denied") || !m.audit.has("consul kv put", "permission denied") {
 		t.Fatal("a refusal is not in the record")
 	}
 	_, err := m.Servers(m.ctx, agent)
