@@ -24,6 +24,9 @@ type AuditReport struct {
 	Name   string `json:"name"`
 	Key    string `json:"key"` // hexadecimal key that verifies signed lines
 	Newest uint64 `json:"newest"`
+	// Prefixes lists the prefixes of the keys whose reads and writes the member records. Only the route
+	// audit/key sets it, and earlier releases omit it.
+	Prefixes []string `json:"prefixes,omitzero"`
 
 	Files  int       `json:"files,omitempty"`
 	Events uint64    `json:"events,omitempty"`

@@ -137,7 +137,7 @@ The exit code is 1 if a member does not respond.`,
 	cmd.Flags().StringVar(&since, "since", "", "show events since this sequence number, timestamp (2026-01-31 14:00, or RFC 3339) or relative duration (2h, 7d)")
 	cmd.Flags().StringVar(&until, "until", "", "show only events before this timestamp or relative duration")
 	cmd.Flags().StringVar(&filter.Actor, "actor", "", "show only events of this name, etcd user or accessor ID")
-	cmd.Flags().StringVar(&filter.Action, "action", "", "show only actions that begin with this text")
+	cmd.Flags().StringVar(&filter.Action, "action", "", "show only actions with a word that begins with this text, such as delete")
 	cmd.Flags().StringVar(&filter.Outcome, "outcome", "", "show only events with this outcome: asked, done or refused")
 	cmd.Flags().StringVar(&filter.Text, "search", "", "show only events that contain this text, ignoring case, or whose range of keys contains it")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream new events; without --since, the last 10 events are printed first")
@@ -271,7 +271,7 @@ func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<
 
 // printEvent prints an event as text.
 func printEvent(w io.Writer, e auditEvent) error {
-	who := cmdutil.Printable(e.Who)
+	who := cmdutil.Printable(e.Principal())
 	switch {
 	case e.User != "" && e.User != e.Who:
 		who = strings.TrimSpace(who + " as user " + cmdutil.Printable(e.User))

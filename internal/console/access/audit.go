@@ -146,7 +146,7 @@ func readEvents(ctx context.Context, logs *auditLogs, v auditView) (map[string]a
 		return nil, err
 	}
 	page := merge(results, v.before)
-	data := map[string]any{"View": v, "Page": page, "Gaps": logs.gaps(ctx)}
+	data := map[string]any{"View": v, "Page": page, "Gaps": logs.gaps(ctx), "Scopes": logs.scopes()}
 	var names []string
 	for _, result := range results {
 		names = append(names, result.member.Name)
@@ -169,14 +169,17 @@ func eventOf(m adminclient.AuditMember, e audit.Event) event {
 }
 
 // Actor returns the most specific name of the event's principal.
-func (e event) Actor() string { return cmp.Or(e.User, e.Token, e.Who) }
+func (e event) Actor() string { return cmp.Or(e.User, e.Token, e.Principal()) }
+
+// SameActor returns the actor for which a search finds all events of the event's principal.
+func (e event) SameActor() string { return cmp.Or(e.User, e.Token, e.Holder()) }
 
 // issuedNumber matches the issuer and the serial number that precede the name of a new certificate.
 var issuedNumber = regexp.MustCompile(`^(\S+ certificate) [0-9a-f]+/[0-9a-f]+ of `)
 
 // Object returns the beginning of the event's subject, for a table cell.
 func (e event) Object() string {
-	const shown = 160
+	const shown = 360 // a denial ends with its key, and must fit
 	subject := admintypes.ShortenIssuers(issuedNumber.ReplaceAllString(e.Subject, "$1 of "))
 	if text := []rune(subject); len(text) > shown {
 		return string(text[:shown]) + "…"

@@ -164,6 +164,31 @@ func (l *auditLogs) gaps(ctx context.Context) []missingLog {
 	return gaps
 }
 
+// auditScope is a list of audited prefixes, and the members that have it.
+type auditScope struct {
+	Members  []string
+	Prefixes []string
+}
+
+// scopes groups the members by their audited prefixes. A member of an earlier release does not report
+// its prefixes, and is left out.
+func (l *auditLogs) scopes() []auditScope {
+	var scopes []auditScope
+	for _, m := range l.members {
+		if m.Prefixes == nil {
+			continue
+		}
+		prefixes := slices.Sorted(slices.Values(m.Prefixes))
+		at := slices.IndexFunc(scopes, func(s auditScope) bool { return slices.Equal(s.Prefixes, prefixes) })
+		if at < 0 {
+			at = len(scopes)
+			scopes = append(scopes, auditScope{Prefixes: prefixes})
+		}
+		scopes[at].Members = append(scopes[at].Members, m.Name)
+	}
+	return scopes
+}
+
 // listedMember is an entry of etcd's member list.
 type listedMember struct {
 	Name       string

@@ -23,8 +23,8 @@ const (
 
 // Filter selects events. The zero value selects all events.
 type Filter struct {
-	Actor   string    `query:"actor"`   // the principal, the user or the accessor ID
-	Action  string    `query:"action"`  // a prefix of the action
+	Actor   string    `query:"actor"`   // the principal, its holder, the user or the accessor ID
+	Action  string    `query:"action"`  // begins at any word of the action
 	Outcome string    `query:"outcome"` // Asked, Done or Refused
 	Text    string    `query:"text"`    // occurs in any field, in any case, or is a key in the subject's range
 	Since   time.Time `query:"since"`   // inclusive
@@ -44,11 +44,15 @@ func (e Event) Result() string {
 	return e.Outcome
 }
 
-// Match reports whether f selects e.
+// Match reports whether f selects e. It ignores space around the texts of f, which a paste often adds.
 func (f Filter) Match(e Event) bool {
+	f.Actor = strings.TrimSpace(f.Actor)
+	f.Action = strings.Join(strings.Fields(f.Action), " ")
+	f.Text = strings.TrimSpace(f.Text)
+
 	switch {
-	case f.Actor != "" && f.Actor != e.Who && f.Actor != e.User && f.Actor != e.Token,
-		!strings.HasPrefix(e.Action, f.Action),
+	case f.Actor != "" && !e.hasActor(f.Actor),
+		f.Action != "" && !e.hasAction(f.Action),
 		f.Outcome != "" && f.Outcome != e.Result(),
 		e.Time.Before(f.Since),
 		!f.Until.IsZero() && !e.Time.Before(f.Until):

@@ -109,8 +109,9 @@ func TestFilter(t *testing.T) {
 	e := Event{Time: at, Action: "user add", Who: "ann", User: "root", Token: "t1", Subject: "user Bob", Outcome: "permission denied"}
 	for f, want := range map[Filter]bool{
 		{}: true, {Actor: "ann"}: true, {Actor: "root"}: true, {Actor: "t1"}: true, {Actor: "an"}: false,
-		{Action: "user"}: true, {Action: "add"}: false, {Outcome: Refused}: true, {Outcome: Asked}: false,
+		{Action: "user"}: true, {Action: "add"}: true, {Action: "dd"}: false, {Outcome: Refused}: true, {Outcome: Asked}: false,
 		{Text: "bOB"}: true, {Text: "denied"}: true, {Text: "eve"}: false, {Actor: "ann", Text: "eve"}: false,
+		{Actor: "ann "}: true, {Action: " user  add "}: true, {Text: "bob "}: true, {Actor: " "}: true,
 		{Since: at}: true, {Since: at.Add(1)}: false, {Until: at}: false, {Until: at.Add(1)}: true,
 	} {
 		if f.Match(e) != want {

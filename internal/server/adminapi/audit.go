@@ -22,7 +22,9 @@ func serveAudit(m *mux) {
 	serve(m, api.ReadAudit, (*call).readAudit)
 	serve(m, api.SearchAudit, inTurns(new(auditSearch).search))
 	serve(m, api.AuditKey, func(c *call, _ api.None) (admintypes.AuditReport, error) {
-		return describeRecord(c.Record), nil
+		report := describeRecord(c.Record)
+		report.Prefixes = c.Core.AuditPrefixes()
+		return report, nil
 	})
 }
 
