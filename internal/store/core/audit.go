@@ -88,7 +88,7 @@ func isDenial(err error) bool {
 }
 
 // refusedAction returns the action under which the failure of r is recorded.
-func (b *base) refusedAction(who policy.Principal, r state.Request, err error) string {
+func refusedAction(b *base, who policy.Principal, r state.Request, err error) string {
 	if !isDenial(err) {
 		return state.Name(r)
 	}

@@ -16,6 +16,12 @@ import (
 
 const actionConsulRead = "consul kv read"
 
+// restriction holds the permissions that have filtered an answer.
+type restriction struct {
+	applies bool // false if the caller may read every possible answer
+	view    policy.View
+}
+
 // notePage records the response to q.
 func (d *dataAudit) notePage(who policy.Principal, space mvcc.SpaceID, q *mvcc.Query, page *mvcc.Page) {
 	if d.enabled() {
@@ -61,8 +67,9 @@ func (d *dataAudit) noteLookup(who policy.Principal, q *catalog.Query, found *An
 		span.Start = []byte(max(start, q.Name))
 	}
 
-	if found.restricted != nil {
-		d.noteReturned(found.restricted, slices.Concat(returned.Keys, keysOf(returned.Pairs)), int64(found.Index))
+	if found.restricted.applies {
+		caller := Caller{Who: who, View: found.restricted.view}
+		d.noteReturned(&caller, slices.Concat(returned.Keys, keysOf(returned.Pairs)), int64(found.Index))
 		return
 	}
 	d.noteSpan(who, actionConsulRead, span, int64(found.Index))

@@ -122,7 +122,7 @@ func (b *base) propose(ctx context.Context, who policy.Principal, r state.Reques
 		if who.Kind() != policy.System {
 			noteStoreRefusal(b, err)
 		}
-		b.refusedSlowly(ctx, who, b.refusedAction(who, r, err), err)
+		b.refusedSlowly(ctx, who, refusedAction(b, who, r, err), err)
 		return nil, err
 	}
 }

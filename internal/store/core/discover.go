@@ -39,7 +39,7 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 	}
 	r := &state.ConsulTxn{Ops: ops}
 	if err := c.resolve(ctx, &who); err != nil {
-		c.refused(who, c.refusedAction(who, r, err), err)
+		c.refused(who, refusedAction(c.base, who, r, err), err)
 		return catalog.Outcome{}, err
 	}
 	if c.isVoid(who, ops) {

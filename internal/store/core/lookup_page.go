@@ -32,7 +32,7 @@ func readListing(m *state.Machine, who policy.Principal, work *turns.Work, r *Lo
 		// This depends only on the rules. If it depended on the keys that the page skipped, a
 		// caller could find their names by varying the start of the page.
 		s.hidden, s.filtered = policy.Key, caller.LearnsOfFiltering()
-		s.restricted = new(caller)
+		s.restricted = restriction{applies: true, view: caller.View}
 	}
 	s.compacted = uint64(max(kv.CompactRevision(), 0))
 	return s, err

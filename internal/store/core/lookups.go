@@ -55,7 +55,7 @@ type Answer struct {
 	Filtered bool
 
 	cached     *cachedAnswer // nil if the answer is not cached
-	restricted *Caller       // the permissions that filtered the answer; nil if they cover the whole query
+	restricted restriction
 }
 
 // Lookups is the part of Core that serves queries on Consul's catalog and KV store, including
@@ -122,8 +122,8 @@ type datedAnswer struct {
 	hidden    policy.Space // see Answer.Hidden
 	filtered  bool         // see Answer.Filtered
 
-	restricted    *Caller // see Answer.restricted
-	servicesIndex uint64  // see catalog.View; 0 if it is unknown
+	restricted    restriction
+	servicesIndex uint64 // see catalog.View; 0 if it is unknown
 }
 
 // index returns the index to report to the caller. For an answer that depends on several keys, the
@@ -235,7 +235,7 @@ func (l *Lookups) readFiltered(m *state.Machine, who policy.Principal, work *tur
 	}
 	if !all {
 		caller.filter(r.Query, &s)
-		s.restricted = new(caller)
+		s.restricted = restriction{applies: true, view: caller.View}
 	}
 	if r.Part.Address.IsValid() { // the caller must not learn which addresses hidden nodes have
 		s.hidden, s.filtered = policy.NoSpace, false
