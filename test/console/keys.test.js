@@ -374,9 +374,7 @@ test("holdfast etcd offers a user the prefixes of their roles", async () => {
   assert.deepEqual(await names(user), ["mine"]);
   await user.click("Live changes");
   await user.shows("Following changes");
-  await user.click("Delete folder…");
-  await user.click("Delete 1 key");
-  await user.shows("You do not have permission");
+  assert.doesNotMatch(await user.text(), /Delete folder|New key/);
   await user.go("kv");
   await user.shows("Not available here");
   await user.close();
@@ -403,10 +401,8 @@ test("a client agent pages, and shows only what the token may read", async () =>
   await agent.shows("Keys that you may not read");
   assert.doesNotMatch(String(await agent.download("Download 3 keys")), /hidden/);
   await agent.go("kv/folder/delete?prefix=c/");
-  await agent.click("Delete 1 key");
-  await agent.shows(/You do not have permission[^]*0 of 1 key/);
+  await agent.shows("You lack the permission key:write");
   await agent.go("kv/edit?key=a");
-  await agent.click("Save");
-  await agent.shows("You do not have permission");
+  await agent.shows("You lack the permission key:write");
   await agent.close();
 });

@@ -228,7 +228,7 @@ test("holdfast etcd shows its insecure settings, and helps a user who may not re
   await host.client("/v3/auth/user/grant", { user: "root", role: "root" });
   await host.client("/v3/auth/enable", {});
   await tab.shows(/not shown, because you do not have permission.*holdfast ui --user/s);
-  await tab.main.getByRole("link", { name: "etcd keys" }).waitFor();
+  await tab.main.getByText("etcd keys", { exact: true }).waitFor();
   await tab.check();
   await tab.close();
 

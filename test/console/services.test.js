@@ -262,8 +262,8 @@ test("a user sees only what the permissions allow, and cannot end another's sess
   await contend(host, "/x/lock", 0xd1);
   await contend(host, "/private/lock", 0xd2);
   const user = await openAs(host, "--etcd-ro", "/x/", "--consul-kv-ro", "team/");
-  for (const section of ["Services", "Nodes"]) {
-    await open(user, section);
+  for (const path of ["services", "nodes"]) {
+    await user.go(path);
     await user.shows(/You do not have permission/);
   }
   await open(user, "Locks");
@@ -274,9 +274,7 @@ test("a user sees only what the permissions allow, and cannot end another's sess
   await user.shows(/\/x\/lock\s+Held\s+00000000000000d1/);
   await user.check();
   await user.click("00000000000000d1");
-  await user.click("Revoke lease…");
-  await user.click("Revoke lease");
-  await user.shows("You do not have permission");
+  assert.doesNotMatch(await user.text(), /Revoke lease/);
   await user.go(`locks/session/destroy?id=${other}`);
   await user.shows("You do not have permission");
   await user.close();

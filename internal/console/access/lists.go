@@ -15,8 +15,8 @@ const pageSize = 100
 
 // paged is one page of a list. It has the fields that the template "pager" needs.
 type paged[T any] struct {
-	Rows                 []T
-	Summary, First, Next string
+	Rows                           []T
+	Summary, First, Previous, Next string
 }
 
 // paginate returns the page of all that the query parameter param selects.
@@ -35,6 +35,7 @@ func paginate[T any](r *web.Request, param string, all []T, one, many string) pa
 	}
 	if number > 1 {
 		p.First = link(1)
+		p.Previous = link(number - 1)
 	}
 	if end < len(all) {
 		p.Next = link(number + 1)

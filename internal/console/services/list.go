@@ -15,7 +15,7 @@ import (
 const pageSize = 100
 
 // pager is the data of the template "pager".
-type pager struct{ Summary, First, Next string }
+type pager struct{ Summary, First, Previous, Next string }
 
 // with returns the URL of r with one parameter changed. An empty value removes the parameter. A
 // change of any parameter other than the page number leads to the first page.
@@ -40,6 +40,7 @@ func paginate[T any](r *web.Request, rows []T) ([]T, pager) {
 	p := pager{Summary: fmt.Sprintf("%s–%s of %s", web.Count(int64(from+1)), web.Count(int64(to)), web.Count(int64(len(rows))))}
 	if page > 1 {
 		p.First = with(r, "page", "")
+		p.Previous = with(r, "page", strconv.Itoa(page-1))
 	}
 	if to < len(rows) {
 		p.Next = with(r, "page", strconv.Itoa(page+1))

@@ -9,6 +9,8 @@
 //	                    View.Refresh and View.Next make the element load again. Loading pauses
 //	                    while the tab is hidden, and ends when the element is removed.
 //	data-keep           Keeps the element's children when the surrounding view is refreshed.
+//	data-verdict="TEXT" Marks a statement about the present in a view that refreshes. TEXT replaces
+//	                    the element's content while the refresh fails or is overdue.
 //	data-into="ID"      On a top-level <template> of a view: moves its content into the element ID.
 //	                    data-mode is append, prepend or replace. data-limit="N" on the destination
 //	                    drops the oldest children beyond N.

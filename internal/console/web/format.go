@@ -173,7 +173,7 @@ func Plural(n int64, one, many string) string {
 	return Count(n) + " " + many
 }
 
-// Duration formats the magnitude of d in one unit, such as "45 s" or "3 days".
+// Duration formats the magnitude of d, such as "45 s", "3 h 58 min" or "3 days".
 func Duration(d time.Duration) string {
 	switch d = d.Abs(); {
 	case d < time.Second && d > 0:
@@ -182,6 +182,8 @@ func Duration(d time.Duration) string {
 		return fmt.Sprintf("%d s", d/time.Second)
 	case d < 2*time.Hour:
 		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour && d%time.Hour >= time.Minute:
+		return fmt.Sprintf("%d h %d min", d/time.Hour, d%time.Hour/time.Minute)
 	case d < 48*time.Hour:
 		return fmt.Sprintf("%d h", d/time.Hour)
 	}

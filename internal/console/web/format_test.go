@@ -33,6 +33,7 @@ func TestFormats(t *testing.T) {
 		{Shorten(3, "größe"), "gr…"},
 		{Count(-123456), "-123,456"}, {Plural(1000, "key", "keys"), "1,000 keys"},
 		{Duration(0), "0 s"}, {Duration(1250 * time.Microsecond), "1.25 ms"}, {Duration(-71 * time.Hour), "3 days"},
+		{Duration(238 * time.Minute), "3 h 58 min"}, {Duration(4*time.Hour + time.Second), "4 h"},
 		{Capital("alpha (1f): full"), "alpha (1f): full"}, {Capital("etcdserver: no leader"), "etcdserver: no leader"},
 		{sentence("no leader"), "No leader."}, {sentence("https://a: refused"), "https://a: refused."},
 	} {

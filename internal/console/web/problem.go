@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/console/backend"
 )
 
 // Problem describes an error for the templates "problem" and "problem-note".
@@ -28,6 +29,8 @@ func ProblemOf(err error) *Problem {
 	switch {
 	case f.Kind == fault.Denied, f.Kind == fault.Unauthenticated:
 		p.State, p.Title, p.status = "denied", "You do not have permission", http.StatusForbidden
+	case errors.Is(f, backend.ErrLocalMemberSilent), errors.Is(f, backend.ErrEndpointSilent):
+		p.State, p.Title, p.status = "unavailable", Capital(f.Reason), http.StatusServiceUnavailable
 	case f.Kind == fault.Unavailable, errors.Is(err, context.DeadlineExceeded):
 		p.State, p.Title, p.status = "unavailable", "The cluster is not responding", http.StatusServiceUnavailable
 	case f.Kind == fault.NotFound:
