@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 )
 
 // httpCase draws a request for any listener.
@@ -38,6 +39,9 @@ func (g *gen) consulKV() httpCase {
 	case 4:
 		e.Method, e.changes = "DELETE", true
 		e.Path += pick(g, []string{"", "?recurse", "?cas=1"})
+	}
+	if e.changes { // A write to an unclean key is refused before it is authorized.
+		e.Path = strings.Replace(e.Path, "%2e%2e/", "%2e%2ex/", 1)
 	}
 	return e
 }
