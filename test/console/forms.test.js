@@ -163,12 +163,12 @@ async function restore(key) {
   return { page: `keys/restore?key=${key}&rev=${header.revision}`, ...changesKey("keys", key, "first") };
 }
 
-/** @type {Form} */
-async function undelete(key) {
-  await stores.keys.put(key, "last");
-  await host.client("/v3/kv/deleterange", { key: base64(key) });
-  return { page: `keys/undelete?key=${key}`, ...changesKey("keys", key, "last") };
-}
+/** @type {(path: string) => Form} */
+const undelete = (path) => async (key) => {
+  await stores[path].put(key, "last");
+  await (path === "kv" ? host.consul("DELETE", `kv/${key}`) : host.client("/v3/kv/deleterange", { key: base64(key) }));
+  return { page: `${path}/undelete?key=${key}`, ...changesKey(path, key, "last") };
+};
 
 /** @type {Form} */
 async function destroySession(name) {
@@ -218,9 +218,9 @@ const forms = {
   "POST /keys/folder/delete": [removeFolder("keys")],
   "POST /kv/folder/delete": [removeFolder("kv")],
   "POST /keys/restore": [restore],
-  "POST /keys/undelete": [undelete],
-  "POST /kv/restore": [], // Consul KV has no history, so no page offers this form or the next.
-  "POST /kv/undelete": [],
+  "POST /kv/restore": [], // Consul KV has no history, so no page offers this form.
+  "POST /keys/undelete": [undelete("keys")],
+  "POST /kv/undelete": [undelete("kv")],
   "POST /locks/session/destroy": [destroySession],
   "POST /locks/lease/revoke": [revokeLease],
   "POST /certificates/revoke": [revokeCertificate],
@@ -315,6 +315,14 @@ testInTab("a reload during a save asks first, and then reports that the result i
   await reply.held;
   await on.answer("accept", () => on.page.reload());
   assert.match(await report(on).innerText(), /^The result of “Delete the key” .* is unknown/);
+});
+
+testInTab("a save whose reply is lost keeps its draft, and can be repeated", async (on) => {
+  await open(on, create("keys"));
+  await on.page.route("**/edit*", (route) => route.fetch().then(() => route.abort()), { times: 1 });
+  await on.click("Create");
+  await on.shows("The change may have been applied");
+  await on.act("Create", "already has this value");
 });
 
 for (const [path, store] of Object.entries(stores)) {
@@ -453,9 +461,8 @@ test("every form reports its true outcome if the leader changes during the save"
   await hosts[1].kill();
 
   for (const { title, on, use, response } of saves) {
-    const { state, redirect, notice } = await (await response).json();
+    const { redirect, notice } = await (await response).json();
     await on.loaded();
-    t.diagnostic(`${title}: ${state} ${notice ?? ""}`);
     if (redirect && !/not confirmed/.test(notice)) {
       assert.ok(await use.applied(), title);
     } else if (redirect) {
