@@ -2,14 +2,17 @@
 
 import { render } from "./render.js";
 import { request } from "./request.js";
+import { withdrawVerdicts } from "./verdict.js";
 
 /** @import { Reply } from "./request.js" */
 
 /** @type {Map<HTMLElement, {source: string, loader: Loader}>} */
 const parts = new Map();
 
-/** @type {Map<Loader, string>} the state of each view that is out of date */
+/** @type {Map<Loader, string>} why each view is out of date */
 const stale = new Map();
+
+const connectionLost = "The connection to the console is lost.";
 
 /** Loads one element repeatedly, for as long as its replies ask for it. */
 export class Loader {
@@ -46,13 +49,18 @@ export class Loader {
    * @returns {Promise<void>}
    */
   async #run(signal) {
-    for (let failures = 0; !signal.aborted; ) {
+    // A view that resumes is already out of date, so its verdicts do not wait as long for a reply.
+    for (let failures = 0, patience = 1000; !signal.aborted; patience = 10_000) {
+      const overdue = setTimeout(() => this.hasData && withdrawVerdicts(this.element), patience);
       const reply = await request(this.url, { signal });
+      clearTimeout(overdue);
       if (signal.aborted) return;
       const outage = reply.state === "unavailable" || reply.state === "offline";
       const wasLive = this.hasData || failures > 0;
       failures = reply.state === "ok" ? 0 : failures + 1;
-      setStale(this, outage && this.hasData ? reply.state : "");
+      const cause = reply.state === "offline" ? connectionLost : `${reply.title}.`;
+      setStale(this, outage && this.hasData ? cause : "");
+      if (outage && this.hasData) withdrawVerdicts(this.element);
       if (!outage || !this.hasData) {
         const first = !this.shown;
         this.shown = true;
@@ -92,13 +100,14 @@ function delay(milliseconds, signal) {
 
 /**
  * @param {Loader} loader
- * @param {string} state the reason why its content is out of date, or ""
+ * @param {string} cause the reason why its content is out of date, or ""
  */
-function setStale(loader, state) {
-  if (state) stale.set(loader, state);
+function setStale(loader, cause) {
+  if (cause) stale.set(loader, cause);
   else stale.delete(loader);
   const banner = document.getElementById("banner");
-  const who = [...stale.values()].includes("offline") ? "The connection to the console is lost." : "The cluster is not responding.";
+  const causes = [...stale.values()];
+  const who = causes.includes(connectionLost) ? connectionLost : causes[0];
   const text = stale.size ? `${who} This page may be out of date. Reconnecting…` : "";
   if (banner && banner.textContent !== text) banner.textContent = text;
 }

@@ -70,6 +70,7 @@ export async function request(url, { signal, form }) {
     if (response.headers.get("Content-Type")?.startsWith("application/json")) {
       /** @type {Reply} */
       const reply = await response.json();
+      if (typeof reply.html !== "string") throw new Error("a proxy has answered");
       // A change can commit although its member has lost the leader or the console has timed out.
       if (form && reply.state === "unavailable") {
         const unknown = problem(reply.state, "The result is unknown", mayBeApplied);
@@ -80,7 +81,7 @@ export async function request(url, { signal, form }) {
     if (response.status === 413) return problem("invalid", "A proxy refused the size of the request", "Raise the proxy's limit, such as client_max_body_size in nginx.");
     if (response.status < 500) return problem("denied", "The request was refused", await response.text());
   } catch {
-    // The server is unreachable, or the request was aborted.
+    // The server is unreachable, a proxy has reported that in JSON, or the request was aborted.
   }
   if (form) return problem("offline", "The connection was lost", mayBeApplied);
   return problem("offline", isAgent ? "The agent is not responding" : "The console is not running", "This page reloads when it responds again.");
