@@ -240,7 +240,14 @@ func revokeLease(ctx context.Context, r *reader) (web.View, error) {
 		return web.View{}, err
 	}
 	err = r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		_, err := c.Revoke(ctx, clientv3.LeaseID(id))
+		current, err := fetchLease(ctx, c, id)
+		if err != nil {
+			return err
+		}
+		if current != nil && r.outdated(current.Version()) {
+			return errKeysChanged
+		}
+		_, err = c.Revoke(ctx, clientv3.LeaseID(id))
 		return err
 	})
 	if f, ok := errors.AsType[*fault.Error](err); ok && f.Kind == fault.NotFound {

@@ -111,6 +111,7 @@ type sessionPage struct {
 	Held    lockList
 	Problem *web.Problem // the locks cannot be listed
 	Seen    visibility
+	After   string // the key after which Held begins
 	Pager   pager
 	Command string
 }
@@ -141,6 +142,7 @@ func (r *reader) sessionWithLocks(ctx context.Context) (p sessionPage, err error
 	if p.Problem, err = absent(err); err != nil {
 		return p, err
 	}
+	p.After = after
 	if after != "" {
 		p.Pager.First = with(r.Request, "after", "")
 	}
@@ -165,9 +167,12 @@ func confirmDestroy(ctx context.Context, r *reader) (web.View, error) {
 
 func destroySession(ctx context.Context, r *reader) (web.View, error) {
 	// The API also reports success for a session that does not exist.
-	s, err := r.session(ctx)
+	s, err := r.sessionWithLocks(ctx)
 	if err != nil {
 		return web.View{}, err
+	}
+	if r.outdated(s.Version()) {
+		return web.View{}, errKeysChanged
 	}
 	if _, err := r.Consul.Do(ctx, http.MethodPut, "/v1/session/destroy/"+consulclient.Escape(s.ID), nil, nil); err != nil {
 		return web.View{}, err

@@ -23,7 +23,13 @@
 //	data-download="URL" On a button: saves the View.File of URL.
 //	data-draft          On a text area: asks before its changes are discarded, or are saved as
 //	                    invalid JSON. With the value "unsaved", the initial text is a change too.
+//	data-secret         On a draft: asks before it is saved empty.
+//	data-encoding="E"   On the select of a draft's encoding, which is E at first: converts the draft.
+//	                    The form's element with data-encoding-note explains the result.
 //	data-shortcut="/"   Focuses the element when the key is pressed.
+//
+// A POST form cannot be submitted while the page or a part of it loads. Its handler redirects with a
+// notice after a success, and returns a page only after a conflict.
 //
 // Templates do not check permissions. Options.Needs says what each address needs, and the site
 // removes or disables the links, buttons and forms of a rendered view that the user may not use.
