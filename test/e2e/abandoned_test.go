@@ -92,7 +92,7 @@ func TestAbandonedRequestsLeaveNothing(t *testing.T) {
 
 	c.Put("large", strings.Repeat("x", 300_000))
 	testkit.Check(t, follower.Call(clustertest.Client, "POST /v3/lease/grant", `{"ID":1,"TTL":3600}`, nil))
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	testkit.Check(t, err)
 	recipient := key.Recipient().String()
 

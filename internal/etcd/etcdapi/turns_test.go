@@ -121,21 +121,29 @@ func TestExpensiveCallsWaitAndLeaveWithTheirCallers(t *testing.T) {
 	m, caller := startWithTurns(t, nil, 300, 1000)
 	for name, call := range expensiveCalls(t, m) {
 		t.Run(name, func(t *testing.T) {
-			// A watch would run beside a turn of its own connection.
-			other := turns.Begin(turns.Caller{Queue: caller.Queue, Connection: "other"})
-			defer other.End()
-			must(t, other.Take(t.Context()))
+			// Other connections use up the turns of the host. A watch would run beside a turn of its
+			// own connection, and every call beside a single long turn.
+			var others [2]*turns.Work
+			for i := range others {
+				neighbor := caller
+				neighbor.Connection = i
+				others[i] = turns.Begin(neighbor)
+				defer others[i].End()
+				must(t, others[i].Take(t.Context()))
+			}
+
 			ctx, giveUp := context.WithCancel(t.Context())
 			defer giveUp()
 			results := make(chan error, 2)
 			go func() { results <- call(ctx) }()
 			go func() { results <- call(t.Context()) }()
-			awaitTurns(t, caller.Queue, 1, 2)
+			awaitTurns(t, caller.Queue, 2, 2)
 			if giveUp(); <-results == nil {
 				t.Error("a call succeeded without a turn, want it to wait")
 			}
-			awaitTurns(t, caller.Queue, 1, 1)
-			other.End()
+			awaitTurns(t, caller.Queue, 2, 1)
+			others[0].End()
+			others[1].End()
 			must(t, <-results)
 			awaitTurns(t, caller.Queue, 0, 0)
 		})
