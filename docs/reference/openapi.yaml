@@ -172,8 +172,8 @@ paths:
       description: 'Listeners: server (`audit read`), etcd (the role `root`), Consul (`acl:write`).'
       operationId: SearchAudit
       parameters:
-        - {name: actor, in: query, schema: {type: string}, description: 'the principal, the user or the accessor ID.'}
-        - {name: action, in: query, schema: {type: string}, description: a prefix of the action.}
+        - {name: actor, in: query, schema: {type: string}, description: 'the principal, its holder, the user or the accessor ID.'}
+        - {name: action, in: query, schema: {type: string}, description: begins at any word of the action.}
         - {name: outcome, in: query, schema: {type: string}, description: 'Asked, Done or Refused.'}
         - {name: text, in: query, schema: {type: string}, description: 'occurs in any field, in any case, or is a key in the subject''s range.'}
         - {name: since, in: query, schema: {type: string, format: date-time}, description: inclusive.}
@@ -1662,7 +1662,7 @@ paths:
           description: The request succeeded.
         default: {$ref: '#/components/responses/Error'}
       security: [{}, {token: []}]
-      summary: Returns a page of the keys with a prefix at a revision.
+      summary: Returns a page of the keys with a prefix at a revision, or of its deleted keys with their last values.
       tags: [Cluster]
   /holdfast/v1/undo/write:
     post:
@@ -1710,6 +1710,7 @@ paths:
       parameters:
         - {name: lease, in: query, schema: {type: integer, format: uint64, minimum: 0}, description: selects the caller that holds the lease with this decimal ID.}
         - {name: session, in: query, schema: {type: string}, description: selects the caller that holds the Consul session with this ID.}
+        - {name: holders, in: query, schema: {type: string}, description: 'Holders lists the IDs of leases, as 16 hexadecimal digits, and of sessions, separated by commas. The response then has their holders instead of counters.'}
       responses:
         "200":
           content: {application/json: {schema: {$ref: '#/components/schemas/admin.Usage'}}}
@@ -2045,6 +2046,7 @@ components:
         actions: {type: array, description: the administrative actions that the caller may perform., items: {type: string}}
         authEnabled: {type: boolean, description: Earlier releases omit the remaining fields. whether etcd's user authentication is enabled.}
         etcdUser: {$ref: '#/components/schemas/admin.EtcdUser'}
+        keys: {$ref: '#/components/schemas/admin.KeyAccess'}
         kind: {type: string}
         mode: {type: string}
         name: {type: string}
@@ -2087,6 +2089,7 @@ components:
         member: {type: string}
         name: {type: string}
         newest: {type: integer, format: uint64, minimum: 0}
+        prefixes: {type: array, description: 'Prefixes lists the prefixes of the keys whose reads and writes the member records. Only the route audit/key sets it, and earlier releases omit it.', items: {type: string}}
     admin.CallerUsage:
       type: object
       required: [kind, name, requests, errors, bytesRead, bytesWritten, workSeconds, renewals, checkUpdates, connections, watches, leases, sessions]
@@ -2284,6 +2287,13 @@ components:
         applied: {type: integer, format: uint64, minimum: 0, description: log index at which All was computed; 0 if All is not comparable.}
         member: {type: string}
         spaces: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.SpaceHash'}}
+    admin.Holder:
+      type: object
+      required: [id, kind, name]
+      properties:
+        id: {type: string}
+        kind: {type: string, description: as in CallerUsage.}
+        name: {type: string}
     admin.HostCredential:
       type: object
       required: [ca, cert, key]
@@ -2330,11 +2340,21 @@ components:
         existing: {type: boolean, description: 'the member had already joined with this token, and Left is empty.'}
         left: {type: string, description: the cluster that the member left.}
         member: {type: string, description: the member's ID in the new cluster.}
+    admin.KeyAccess:
+      type: object
+      properties:
+        read: {type: array, items: {$ref: '#/components/schemas/admin.KeyRange'}}
+        write: {type: array, items: {$ref: '#/components/schemas/admin.KeyRange'}}
     admin.KeyAnswer:
       type: object
       required: [key]
       properties:
         key: {type: string}
+    admin.KeyRange:
+      type: object
+      properties:
+        end: {type: string, format: byte, description: absent if the range has no upper bound.}
+        start: {type: string, format: byte}
     admin.KeyRemoval:
       type: object
       required: [cluster, socket, revoked, deleted]
@@ -2915,6 +2935,7 @@ components:
       type: object
       required: [key, modified]
       properties:
+        deleted: {type: integer, format: int64, description: 'the revision of the deletion, in a list of deleted keys.'}
         flags: {type: string, pattern: '^-?[0-9]+$', description: only in Consul KV.}
         key: {type: string, format: byte, nullable: true}
         leased: {type: boolean, description: the version has a lease or a session.}
@@ -2930,6 +2951,7 @@ components:
       type: object
       required: [keys, more]
       properties:
+        after: {type: string, format: byte, description: 'After continues a list of deleted keys, whose pages can be empty although More is set.'}
         keys: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UndoKey'}}
         more: {type: boolean}
     admin.UndoPoint:
@@ -2947,6 +2969,7 @@ components:
       type: object
       properties:
         after: {type: string, format: byte, description: the last key of the previous page.}
+        deleted: {type: boolean, description: 'Deleted selects the keys that do not exist, each with its last version, as far as the history reaches. Revision must be 0.'}
         exact: {type: boolean, description: selects only the key that equals Prefix.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
         prefix: {type: string, format: byte}
@@ -2996,6 +3019,7 @@ components:
       required: [time, members, callers]
       properties:
         callers: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.CallerUsage'}}
+        holders: {type: array, description: Holders answers UsageQuery.Holders. It omits the IDs whose holder is unknown., items: {$ref: '#/components/schemas/admin.Holder'}}
         members: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UsageMember'}}
         time: {type: string, format: date-time}
     admin.UsageMember:
@@ -3094,6 +3118,7 @@ components:
       properties:
         histories: {type: array, nullable: true, description: oldest first., items: {$ref: '#/components/schemas/backup.ListedHistory'}}
         id: {type: string}
+        later: {type: array, description: 'Later lists the clusters whose backups a restore of this cluster also needs, for their keys and revocations.', items: {type: string}}
         supersededBy: {type: string, description: the cluster that is in use instead.}
     backup.ListedFile:
       type: object
