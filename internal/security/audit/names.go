@@ -20,7 +20,9 @@ var (
 	// renewedName matches the common name of a renewed certificate, in OpenSSL's syntax.
 	renewedName = regexp.MustCompile(`^\S+ certificate \S+ of (?:(?:[^\\/+]|\\.)*[/+])*?CN=((?:[^\\/+]|\\.)*).* by the authority \S+, for the holder of \S+$`)
 	// granteeName matches the holder of the grant with which a certificate was issued or revoked.
-	granteeName = regexp.MustCompile(`^.*, for (.+) with the grant \S+(?: and the OIDC token of ".*")?$`)
+	granteeName = regexp.MustCompile(`^.*, for (.+) with the grant \S+$`)
+	// workloadName matches the end of an issuance for an OIDC token. The workload may choose that text.
+	workloadName = regexp.MustCompile(` and the OIDC token of "(?:[^"\\]|\\.)*"$`)
 
 	escapedCharacter = regexp.MustCompile(`\\(.)`)
 )
@@ -44,7 +46,7 @@ func (e Event) Holder() string {
 			return escapedCharacter.ReplaceAllString(m[1], "$1")
 		}
 	case e.Who == nobody && strings.HasPrefix(e.Action, "certificate "):
-		if m := granteeName.FindStringSubmatch(e.Subject); m != nil {
+		if m := granteeName.FindStringSubmatch(workloadName.ReplaceAllString(e.Subject, "")); m != nil {
 			return m[1]
 		}
 	}

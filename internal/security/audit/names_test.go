@@ -1,10 +1,14 @@
 package audit
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+)
 
 func TestSearchByActorFindsCallersWithoutAConnection(t *testing.T) {
 	t.Parallel()
 	const renewal = " by the authority client, for the holder of 0a"
+	const workload = "client certificate ab/0b of /CN=job by the authority apps, for ci with the grant 12 and the OIDC token of "
 	for _, c := range []struct {
 		name string
 		e    Event
@@ -20,6 +24,8 @@ func TestSearchByActorFindsCallersWithoutAConnection(t *testing.T) {
 		{"a/b", Event{Action: "certificate renew", Who: nobody, Subject: `client certificate ab/0b of /O=x\/CN=admin/CN=a\/b/OU=y` + renewal, Outcome: Asked}},
 		{nobody, Event{Action: "certificate renew", Who: nobody, Subject: "client certificate ab/0b of /O=x" + renewal, Outcome: Asked}},
 		{"ci", Event{Action: "certificate issue", Who: nobody, Subject: "client certificate ab/0b of /CN=admin by the authority apps, for ci with the grant 12", Outcome: Asked}},
+		{"ci", Event{Action: "certificate issue", Who: nobody, Subject: workload + `"repo \"a\""`, Outcome: Asked}},
+		{"ci", Event{Action: "certificate issue", Who: nobody, Subject: workload + `"environment:x, for admin with the grant 13"`, Outcome: Asked}},
 	} {
 		if got := c.e.Holder(); got != c.name {
 			t.Errorf("the holder of %+v is %q, want %q", c.e, got, c.name)
@@ -47,6 +53,24 @@ func TestSearchByActionFindsEveryAPI(t *testing.T) {
 		for _, action := range []string{"delete", "put", "consul kv read"} {
 			if got := (Filter{Action: action}).Match(e); got != (action == want) {
 				t.Errorf("a search for the action %q in %+v returns %v", action, e, got)
+			}
+		}
+	}
+}
+
+func TestSearchByTextFindsKeysThatEventsEscape(t *testing.T) {
+	t.Parallel()
+	for _, key := range []string{`shop/dir\name`, `shop/say"hi`, "shop/a\u200cb", "shop/a\tb", "shop/\xff"} {
+		for _, subject := range []string{
+			fmt.Sprintf("%q at revision 9", key),
+			fmt.Sprintf(`2 more keys from "shop/" through %q at revision 9`, key),
+		} {
+			e := Event{Action: "consul kv read", Subject: subject, Outcome: Done}
+			if !(Filter{Text: key}).Match(e) {
+				t.Errorf("a search for %q does not find %s", key, subject)
+			}
+			if other := key + "\\"; (Filter{Text: other}).Match(e) {
+				t.Errorf("a search for %q finds %s", other, subject)
 			}
 		}
 	}

@@ -57,13 +57,22 @@ func (f Filter) Match(e Event) bool {
 		e.Time.Before(f.Since),
 		!f.Until.IsZero() && !e.Time.Before(f.Until):
 		return false
-	case f.Text == "", rangeContains(e.Subject, f.Text):
+	case f.Text == "", rangeContains(e.Subject, f.Text), containsEscaped(e.Subject, f.Text):
 		return true
 	}
 	text := strings.ToLower(f.Text)
 	return slices.ContainsFunc([]string{e.Subject, e.Action, e.Who, e.User, e.Outcome, e.Token, e.Certificate}, func(field string) bool {
 		return strings.Contains(strings.ToLower(field), text)
 	})
+}
+
+// containsEscaped reports whether subject contains text with the escapes of a quoted key.
+func containsEscaped(subject, text string) bool {
+	if !strings.Contains(subject, `\`) {
+		return false
+	}
+	quoted := strconv.Quote(text)
+	return strings.Contains(strings.ToLower(subject), strings.ToLower(quoted[1:len(quoted)-1]))
 }
 
 // keyRange matches a subject that begins with a range of keys, or that summarizes many keys.
