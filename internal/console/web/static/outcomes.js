@@ -46,8 +46,8 @@ export function expectOutcome(change) {
   const entry = { change };
   pending.add(entry);
   return (outcome) => {
-    pending.delete(entry);
-    if (outcome) show(outcome);
+    const wanted = pending.delete(entry);
+    if (wanted && outcome) show(outcome);
   };
 }
 
@@ -56,8 +56,9 @@ export function hasUnfinished() {
   return pending.size > 0 || [...shown.values()].some((outcome) => outcome.draft);
 }
 
-/** Removes all reports and their drafts. */
+/** Removes all reports and their drafts, including those whose replies would reach the next user. */
 export function clearOutcomes() {
+  pending.clear();
   shown.clear();
   list.replaceChildren();
 }
