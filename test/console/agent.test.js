@@ -134,9 +134,6 @@ test("a user logs in and out under default deny", async () => {
   const tab = await openAgent(server);
   await tab.shows("Log in to see services");
   await tab.check();
-  await tab.logIn("00000000-0000-4000-8000-00000000dead");
-  await tab.shows("The ACL token does not exist");
-  await tab.page.getByRole("button", { name: "Log out" }).click();
   await tab.logIn(webToken);
   await tab.shows("Some results are not shown");
   assert.deepEqual(await tab.main.locator("tbody th").allInnerTexts(), ["web"]);
@@ -144,6 +141,29 @@ test("a user logs in and out under default deny", async () => {
   await tab.shows("Log in to see services");
   assert.deepEqual(tab.faults, []);
   await tab.close();
+});
+
+test("the login refuses an unknown token, and a deleted token is explained", async () => {
+  for (const agent of [server, client]) {
+    const { AccessorID, SecretID } = await server.consul("PUT", "acl/token", { Policies: [{ Name: "web" }] }, root);
+    const tab = await openAgent(agent);
+    const dialog = tab.page.getByRole("dialog");
+    await tab.page.getByRole("button", { name: "Log in" }).click();
+    for (const wrong of ["nonsense", AccessorID]) {
+      await dialog.getByLabel("Secret ID").fill(wrong);
+      await tab.page.keyboard.press("Enter");
+      await dialog.getByText("The ACL token does not exist").waitFor();
+    }
+    assert.equal(await tab.page.evaluate(() => localStorage.getItem("holdfast-token")), null);
+    await dialog.getByRole("button", { name: "Cancel" }).click();
+
+    await tab.logIn(SecretID);
+    await server.consul("DELETE", `acl/token/${AccessorID}`, undefined, root);
+    await tab.go("services");
+    await tab.shows("The ACL token does not exist");
+    assert.deepEqual(tab.faults, []);
+    await tab.close();
+  }
 });
 
 test("the console shows a caller no more than the HTTP API does", async () => {

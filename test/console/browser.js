@@ -169,6 +169,7 @@ export class Tab {
     await this.page.getByRole("button", { name: "Log in" }).click();
     await this.page.getByLabel("Secret ID").fill(token);
     await this.page.keyboard.press("Enter");
+    await this.page.getByRole("button", { name: "Log out" }).waitFor();
     await this.loaded();
   }
 

@@ -1,9 +1,13 @@
 package web
 
 import (
+	"context"
 	"html/template"
 	"net/http"
+	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // shellData is the data of the template "shell". It must not contain anything from the cluster,
@@ -85,6 +89,19 @@ func (s *Site) identity(r *Request) (View, error) {
 		v.Refresh = rejectedRefresh
 	}
 	return v, nil
+}
+
+// checkToken refuses a token that the agent does not know. It accepts one that the agent cannot check,
+// so that an outage prevents no login.
+func checkToken(r *Request) (View, error) {
+	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
+	defer cancel()
+
+	_, err := r.Consul.Get(ctx, "/v1/holdfast/permitted", nil, new([]bool))
+	if err != nil && strings.HasPrefix(fault.From(err).Reason, "ACL not found") {
+		return View{}, Invalid("the ACL token does not exist, or has expired", "enter a token's secret ID, not its accessor ID")
+	}
+	return View{}, nil
 }
 
 // icons maps names to the outlines of icons on a grid of 16 by 16.

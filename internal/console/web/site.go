@@ -83,6 +83,9 @@ func New(o Options) *Site {
 	}
 	s.route("GET /{$}", s.common, s.home)
 	s.route("GET /identity", s.common, s.identity)
+	if o.Agent {
+		s.route("GET /login", s.common, checkToken)
+	}
 	s.route("/", s.common, func(*Request) (View, error) {
 		return View{}, NotFound("there is no page at this address", "choose a page from the navigation")
 	})

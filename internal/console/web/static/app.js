@@ -4,8 +4,8 @@ import { listen } from "./controls.js";
 import { hasDraft, mayLeave } from "./draft.js";
 import { restartParts } from "./live.js";
 import { clearOutcomes, hasUnfinished, setUpOutcomes } from "./outcomes.js";
-import { isAgent, onSecretChange, redeemLink, secret, setSecret } from "./request.js";
-import { navigate, restoreAddress, setRunning } from "./router.js";
+import { isAgent, onSecretChange, redeemLink, request, secret, setSecret } from "./request.js";
+import { navigate, restoreAddress, setRunning, showError } from "./router.js";
 import { localizeTimes } from "./time.js";
 
 /**
@@ -28,6 +28,14 @@ function setUpTheme() {
 function setUpLogin() {
   const dialog = /** @type {HTMLDialogElement} */ (element("token-dialog"));
   const input = /** @type {HTMLInputElement} */ (element("token"));
+  const form = element("token-form");
+  let attempt = new AbortController();
+  const endAttempt = () => {
+    attempt.abort();
+    attempt = new AbortController();
+    form.querySelector(".form-error")?.remove();
+  };
+
   element("token-open").addEventListener("click", () => {
     if (!secret()) return dialog.showModal();
     const keep = (hasDraft() || hasUnfinished()) && !confirm("Also discard your unsaved changes? Cancel keeps them, so that you can log in with another token.");
@@ -36,9 +44,23 @@ function setUpLogin() {
     reload(keep && hasDraft());
   });
   element("token-cancel").addEventListener("click", () => dialog.close());
-  dialog.addEventListener("close", () => (input.value = ""));
-  element("token-form").addEventListener("submit", () => {
-    setSecret(input.value.trim());
+  dialog.addEventListener("close", () => {
+    endAttempt();
+    input.value = "";
+  });
+
+  form.addEventListener("submit", async () => {
+    endAttempt();
+    const { signal } = attempt;
+    const credential = input.value.trim();
+    const reply = await request("login", { signal, credential });
+    if (signal.aborted || !dialog.open) return;
+    if (reply.state === "invalid") {
+      showError(form, reply);
+      return input.select();
+    }
+
+    setSecret(credential);
     dialog.close();
     reload(hasDraft());
   });

@@ -54,17 +54,17 @@ const mayBeApplied = "The change may have been applied. Check the current state 
 
 /**
  * @param {string} url
- * @param {{signal?: AbortSignal, form?: URLSearchParams}} options a form makes it a POST request
+ * @param {{signal?: AbortSignal, form?: URLSearchParams, credential?: string}} options a form makes it a POST request
  * @returns {Promise<Reply>}
  */
-export async function request(url, { signal, form }) {
+export async function request(url, { signal, form, credential = secret() }) {
   /** @type {Record<string, string>} */
   const headers = {
     "Holdfast-Console": "1",
     "Holdfast-Zone": Intl.DateTimeFormat().resolvedOptions().timeZone,
     "Holdfast-Offset": String(-new Date().getTimezoneOffset()),
   };
-  if (secret()) headers[secretHeader] = secret();
+  if (credential) headers[secretHeader] = credential;
   try {
     const response = await fetch(url, { method: form ? "POST" : "GET", body: form, headers, signal });
     if (response.headers.get("Content-Type")?.startsWith("application/json")) {
