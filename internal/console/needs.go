@@ -77,9 +77,12 @@ func needs() web.Needs {
 		for _, page := range []string{"edit", "edit/", "delete", "restore", "undelete", "folder/delete"} {
 			n["GET "+path+"/"+page] = keyOrPrefix(write, space, every)
 		}
-		n["GET "+path+"/new"] = create(space, "prefix")
+		n["GET "+path+"/new"] = create(space)
 		n["POST "+path+"/"] = keyOrPrefix(write, space, every)
-		n["POST "+path+"/edit"] = create(space, "key") // A new key's address names only its folder.
+
+		// The name of a new key is in a field, so the address has at most a part of it. The need of the
+		// form's page applies too.
+		n["POST "+path+"/edit"] = named(write, space, some, "key")
 	}
 	return n
 }
@@ -117,10 +120,10 @@ func keyOrPrefix(verb policy.Verb, space policy.Space, scope policy.Scope) web.N
 	}
 }
 
-// create is the need of a form whose user completes the name in a parameter.
-func create(space policy.Space, parameter string) web.Need {
+// create is the need of a form whose user completes the prefix to a name.
+func create(space policy.Space) web.Need {
 	return func(_ *web.Request, query url.Values) (need web.Requirement) {
-		name := query.Get(parameter)
+		name := query.Get("prefix")
 
 		// The second name stands for those that have no rule of their own.
 		for _, name := range []string{name, name + "\xff"} {

@@ -276,6 +276,21 @@ test("a token that may list only one prefix finds it, and saves a large value", 
   await tab.close();
 });
 
+test("a token that may write only one prefix creates a key there, and nowhere else", async () => {
+  const token = await newToken("crew", `key_prefix "" { policy = "list" } key_prefix "crew/" { policy = "write" }`);
+  const tab = await openAgent(server);
+  await tab.logIn(token);
+  await tab.go("kv/new?prefix=other/");
+  await tab.shows("You lack the permission key:write");
+
+  await tab.go("kv?prefix=crew/");
+  await tab.click("New key");
+  assert.doesNotMatch(await tab.text(), /You lack/);
+  await tab.page.keyboard.type("color");
+  await tab.act("Create", "Saved crew/color.");
+  await tab.close();
+});
+
 test("holdfast ui reaches an agent with the token of its environment", async () => {
   await lock(server, "remote/leader");
   client.env.CONSUL_HTTP_TOKEN = root;
