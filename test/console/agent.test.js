@@ -134,9 +134,6 @@ test("a user logs in and out under default deny", async () => {
   const tab = await openAgent(server);
   await tab.shows("Log in to see services");
   await tab.check();
-  await tab.logIn("00000000-0000-4000-8000-00000000dead");
-  await tab.shows("The ACL token does not exist");
-  await tab.page.getByRole("button", { name: "Log out" }).click();
   await tab.logIn(webToken);
   await tab.shows("Some results are not shown");
   assert.deepEqual(await tab.main.locator("tbody th").allInnerTexts(), ["web"]);
@@ -144,6 +141,29 @@ test("a user logs in and out under default deny", async () => {
   await tab.shows("Log in to see services");
   assert.deepEqual(tab.faults, []);
   await tab.close();
+});
+
+test("the login refuses an unknown token, and a deleted token is explained", async () => {
+  for (const agent of [server, client]) {
+    const { AccessorID, SecretID } = await server.consul("PUT", "acl/token", { Policies: [{ Name: "web" }] }, root);
+    const tab = await openAgent(agent);
+    const dialog = tab.page.getByRole("dialog");
+    await tab.page.getByRole("button", { name: "Log in" }).click();
+    for (const wrong of ["nonsense", AccessorID]) {
+      await dialog.getByLabel("Secret ID").fill(wrong);
+      await tab.page.keyboard.press("Enter");
+      await dialog.getByText("The ACL token does not exist").waitFor();
+    }
+    assert.equal(await tab.page.evaluate(() => localStorage.getItem("holdfast-token")), null);
+    await dialog.getByRole("button", { name: "Cancel" }).click();
+
+    await tab.logIn(SecretID);
+    await server.consul("DELETE", `acl/token/${AccessorID}`, undefined, root);
+    await tab.go("services");
+    await tab.shows("The ACL token does not exist");
+    assert.deepEqual(tab.faults, []);
+    await tab.close();
+  }
 });
 
 test("the console shows a caller no more than the HTTP API does", async () => {
@@ -253,6 +273,21 @@ test("a token that may list only one prefix finds it, and saves a large value", 
   await tab.main.locator("textarea").evaluate((area, text) => Object.assign(area, { value: text }).value.length, value);
   await tab.act("Save", "Saved app/large.");
   assert.equal(atob((await server.consul("GET", "kv/app/large", undefined, token))[0].Value), value);
+  await tab.close();
+});
+
+test("a token that may write only one prefix creates a key there, and nowhere else", async () => {
+  const token = await newToken("crew", `key_prefix "" { policy = "list" } key_prefix "crew/" { policy = "write" }`);
+  const tab = await openAgent(server);
+  await tab.logIn(token);
+  await tab.go("kv/new?prefix=other/");
+  await tab.shows("You lack the permission key:write");
+
+  await tab.go("kv?prefix=crew/");
+  await tab.click("New key");
+  assert.doesNotMatch(await tab.text(), /You lack/);
+  await tab.page.keyboard.type("color");
+  await tab.act("Create", "Saved crew/color.");
   await tab.close();
 });
 
