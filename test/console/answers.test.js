@@ -84,6 +84,33 @@ test("Can X do Y? says No to a write in a read-only cluster", async (t) => {
   assert.equal(await may({ name: "shop", verb: "read", resource: "/shop/a" }), true);
 });
 
+test("Can X do Y? says No to a write below a prefix whose quota is used up", async (t) => {
+  const stores = [
+    { keyspace: "etcd", prefix: "/shop/", put: () => etcd("kv/put", { key: btoa("/shop/full/a") }) },
+    { keyspace: "consul-kv", prefix: "config/", put: () => consul("PUT", "kv/config/full/a") },
+  ];
+  await host.client("/v3/kv/put", { key: btoa("/shop/full/large"), value: btoa("v".repeat(2000)) });
+  await host.consul("PUT", "kv/config/full/large", "v".repeat(2000));
+
+  for (const { keyspace, prefix, put } of stores) {
+    /** @type {(verb: string, key: string) => Promise<boolean>} */
+    const ask = (verb, key) => may({ name: "shop", verb, type: keyspace, resource: prefix + key });
+    const quota = ["--keyspace", keyspace, `${prefix}full/`];
+    t.after(() => host.holdfast("quota", "remove", ...quota));
+
+    await host.holdfast("quota", "set", ...quota, "1KiB");
+    assert.notEqual((await put()).status, 200);
+    assert.equal(await ask("write", "full/a"), false);
+    assert.match(await tab.text(), /the quota of its prefix is used up/);
+    assert.equal(await ask("read", "full/a"), true);
+    assert.equal(await ask("write", "other"), true);
+
+    await host.holdfast("quota", "set", ...quota, "4KiB");
+    assert.equal(await ask("write", "full/a"), true);
+    assert.equal((await put()).status, 200);
+  }
+});
+
 test("the quota's link leads to the prefix whose history fills the store", async () => {
   /** @type {(key: string, size: number) => Promise<unknown>} */
   const put = (key, size) => host.client("/v3/kv/put", { key: btoa(key), value: btoa("v".repeat(size)) });

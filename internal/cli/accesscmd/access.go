@@ -230,7 +230,7 @@ func newCheck() *cobra.Command {
 the same decision as for a real request, and names the deciding rule, role or
 default. The exit code is 0 if the request is allowed, and otherwise 1.
 A request is also denied if the identity has no valid credential, or if it
-writes to a read-only cluster.
+writes to a read-only cluster or to a prefix whose quota is used up.
 
 The verb is read or write, and the resource has one of these forms:
 

@@ -47,19 +47,19 @@ func (s *Service) Check(ctx context.Context, who policy.Principal, r admintypes.
 		return nil, err
 	}
 
-	allowed, reason, err := s.answer(*q)
+	allowed, reason, err := s.answer(ctx, *q)
 	if err != nil {
 		return nil, err
 	}
 	if !allowed {
-		reason += s.otherReading(*q, r)
+		reason += s.otherReading(ctx, *q, r)
 	}
 	return &admintypes.AccessDecision{Allowed: allowed, Permission: q.permission(), Reason: reason}, nil
 }
 
 // otherReading returns an addition to the reason of a denial if the resource, such as session:1, is
 // also the name of a key for which the request is allowed.
-func (s *Service) otherReading(q question, r admintypes.AccessCheck) string {
+func (s *Service) otherReading(ctx context.Context, q question, r admintypes.AccessCheck) string {
 	if space := q.resource.Space; space == policy.Control || space == policy.EtcdKey || space == policy.Key {
 		return ""
 	}
@@ -72,7 +72,7 @@ func (s *Service) otherReading(q question, r admintypes.AccessCheck) string {
 	if q.verb, q.resource, err = parsePermission(r.Verb, asKey, r.Prefix, s.o.Mode); err != nil {
 		return ""
 	}
-	if allowed, _, err := s.answer(q); err != nil || !allowed {
+	if allowed, _, err := s.answer(ctx, q); err != nil || !allowed {
 		return ""
 	}
 	return fmt.Sprintf("; the key with this name is allowed, and is checked as %q", asKey)

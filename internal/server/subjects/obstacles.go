@@ -1,6 +1,7 @@
 package subjects
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -17,9 +19,9 @@ import (
 // spelling of the key, the lack of a credential, and the state of the cluster.
 
 // answer returns whether a member would accept the request now, and the reason.
-func (s *Service) answer(q question) (allowed bool, reason string, err error) {
+func (s *Service) answer(ctx context.Context, q question) (allowed bool, reason string, err error) {
 	if q.hasUncleanKey() {
-		return s.refuseUncleanKey(q)
+		return s.refuseUncleanKey(ctx, q)
 	}
 
 	authenticated := s.authenticate(&q)
@@ -31,7 +33,7 @@ func (s *Service) answer(q question) (allowed bool, reason string, err error) {
 	if !authenticated {
 		return false, fmt.Sprintf("%s has no valid certificate or other credential for this request; otherwise it would be allowed, because %s", q.identity.Name, reason), nil
 	}
-	obstacle, err := s.clusterObstacle(&q)
+	obstacle, err := s.clusterObstacle(ctx, &q)
 	if err != nil || obstacle != "" {
 		return false, fmt.Sprintf("%s; otherwise it would be allowed, because %s", obstacle, reason), err
 	}
@@ -52,7 +54,7 @@ func (q *question) hasUncleanKey() bool {
 
 // refuseUncleanKey denies a put of an unclean key. It does not conceal that a deletion, which drops a
 // leading slash, may succeed.
-func (s *Service) refuseUncleanKey(q question) (allowed bool, reason string, err error) {
+func (s *Service) refuseUncleanKey(ctx context.Context, q question) (allowed bool, reason string, err error) {
 	reason = `/v1/kv/ refuses to write a key that begins with "/", or contains "//" or an element "." or ".."`
 	key, found := strings.CutPrefix(q.resource.Name, "/")
 	if !found || key == "" {
@@ -63,7 +65,7 @@ func (s *Service) refuseUncleanKey(q question) (allowed bool, reason string, err
 	if q.hasUncleanKey() {
 		return false, reason, nil
 	}
-	if allowed, _, err = s.answer(q); allowed {
+	if allowed, _, err = s.answer(ctx, q); allowed {
 		reason += fmt.Sprintf("; writing %q is allowed, and `kv delete` drops the slash", key)
 	}
 	return false, reason, err
@@ -103,7 +105,7 @@ func (s *Service) authenticate(q *question) bool {
 }
 
 // clusterObstacle returns why the cluster now refuses the request from every caller, or "".
-func (s *Service) clusterObstacle(q *question) (obstacle string, err error) {
+func (s *Service) clusterObstacle(ctx context.Context, q *question) (obstacle string, err error) {
 	if !q.changesData() {
 		return "", nil
 	}
@@ -118,7 +120,30 @@ func (s *Service) clusterObstacle(q *question) (obstacle string, err error) {
 		}
 		return nil
 	})
-	return obstacle, err
+	if err != nil || obstacle != "" {
+		return obstacle, err
+	}
+	return s.quotaObstacle(ctx, q.resource)
+}
+
+// quotaObstacle returns why a quota refuses every value for a key, or "". It does not name the prefix,
+// because only those who may read a prefix see its quota.
+func (s *Service) quotaObstacle(ctx context.Context, r policy.Resource) (obstacle string, err error) {
+	var space mvcc.SpaceID
+	switch r.Space {
+	case policy.EtcdKey:
+		space = mvcc.SpaceEtcd
+	case policy.Key:
+		space = mvcc.SpaceConsulKV
+	default:
+		return "", nil
+	}
+
+	full, err := s.o.Core.Prefixes.IsFull(ctx, space, []byte(r.Name))
+	if err != nil || !full {
+		return "", err
+	}
+	return "the quota of its prefix is used up, so keys can only be deleted", nil
 }
 
 // changesData reports whether the request changes what a read-only cluster keeps unchanged.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"time"
@@ -116,6 +117,30 @@ func (p *Prefixes) makeRoom(ctx context.Context, x *meter, size int64) (bool, er
 		return false, err
 	}
 	return true, p.measure(ctx, x)
+}
+
+// IsFull reports whether the quota of a prefix would refuse even an empty value for the key. It checks no
+// permissions, and compacts nothing.
+func (p *Prefixes) IsFull(ctx context.Context, space mvcc.SpaceID, key []byte) (bool, error) {
+	for _, x := range p.meters.all() {
+		need := x.used.Load() + mvcc.VersionBytes(key, 0) - x.limit.Load()
+		if x.space != space || !bytes.HasPrefix(key, x.prefix) || need <= 0 {
+			continue
+		}
+		if space != mvcc.SpaceEtcd || !p.quota.onDemand {
+			return true, nil
+		}
+
+		// Old history would give way to the write.
+		_, history, err := p.scanOldHistory(ctx, x)
+		if err != nil {
+			return false, err
+		}
+		if history.total() < need {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // scanOldHistory returns the widest compaction that the quota of a prefix may ask for, and the history
