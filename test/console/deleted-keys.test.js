@@ -155,3 +155,15 @@ test("a filtered folder cannot be deleted as a whole", async () => {
   await tab.go("keys?prefix=filtered/&q=a");
   assert.doesNotMatch(await tab.text(), /Delete folder/);
 });
+
+test("a subject with one Consul prefix is offered the deleted keys of the folder that opens first", async () => {
+  await host.holdfast("access", "add", "team", "--consul-kv-rw", "team/", "--out", "team");
+  for (const key of ["team/kept", "team/gone"]) await stores.kv.put(key, "1");
+  await stores.kv.remove("team/gone");
+
+  const flags = ["--endpoints", host.clientURL, "--cacert", "team/ca.pem", "--client-cert", "team/cert.pem", "--client-key", "team/key.pem"];
+  const team = await openUI(host, ...flags);
+  await team.go("kv");
+  await team.click("Recently deleted");
+  await team.shows("gone");
+});

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/web"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 const (
@@ -62,6 +63,13 @@ func (k *keyspace) browse(r *web.Request) (web.View, error) {
 		p.Name, err = descend(ctx, s, p.Name)
 		p.Listed.Name = p.Name
 	}
+
+	// Consul lists a partly readable folder, but its deleted keys need permission for the whole folder.
+	readAsked := policy.Question{Verb: policy.Read, Space: policy.Key, Scope: policy.EveryName, Name: p.Asked.Name}
+	if !k.Etcd && p.Name != p.Asked.Name && !r.May(readAsked) {
+		p.Asked = p.place
+	}
+
 	var l listing
 	if err == nil {
 		l, err = s.list(ctx, span{prefix: p.Listed.Name, from: p.From, limit: pageRows})

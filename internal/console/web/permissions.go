@@ -110,7 +110,11 @@ func (r *Request) Mode() api.Mode {
 
 // MayDo reports whether the user may perform an administrative action, or whether that is unknown.
 func (r *Request) MayDo(a policy.Action) bool {
-	q := r.Do(a)
+	return r.May(r.Do(a))
+}
+
+// May reports whether the cluster answers a question with yes, or cannot answer it.
+func (r *Request) May(q policy.Question) bool {
 	return !r.refusals([]policy.Question{q})[q]
 }
 
