@@ -137,3 +137,28 @@ test("the verdict is withdrawn while a proxy fails or holds the replies", async 
   }
   await eventually("No problems found");
 });
+
+test("the health of services and nodes, and the state of locks, are withdrawn while a proxy fails", async () => {
+  const { proxy, tab } = consoles.agent;
+  await agent.consul("PUT", "catalog/register", { Node: "n1", Address: "127.0.0.1", Service: { Service: "web" }, Check: { Name: "up", Status: "passing" } });
+  const { ID } = await agent.consul("PUT", "session/create", { Node: "n1", NodeChecks: [] });
+  await agent.consul("PUT", `kv/lock?acquire=${ID}`, "");
+  await tab.page.clock.install();
+
+  const claims = tab.main.locator(".badge").filter({ hasText: /^(Passing|Held)$/ });
+  /** @type {(shown: boolean) => Promise<unknown>} */
+  const eventually = (shown) => until(tab.page.url(), async () => {
+    await tab.page.clock.fastForward(3000);
+    return (await claims.count()) > 0 === shown;
+  });
+
+  for (const page of ["services", "services/service?name=web", "nodes", "locks"]) {
+    await tab.go(page);
+    await eventually(true);
+    proxy.replace = () => badGateway;
+    await eventually(false);
+    assert.doesNotMatch(await tab.text(), /1 of 1/);
+    proxy.recover();
+    await eventually(true);
+  }
+});
