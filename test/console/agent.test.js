@@ -307,5 +307,5 @@ test("a failed agent explains its critical services", async () => {
   await client.consul("PUT", "agent/service/maintenance/edge?enable=true&reason=deploying", undefined, root);
   await until("maintenance mode", async () => /Maintenance.*deploying/.test((await load(server, "/ui/services/service?name=edge", { token: root })).text));
   await client.kill();
-  await until("the failure", async () => (await load(server, "/ui/services/service?name=edge", { token: root })).text.includes("does not respond to gossip"));
+  await until("the failure", async () => (await load(server, "/ui/services/service?name=edge", { token: root })).text.includes("cannot reach this node"));
 });
