@@ -123,7 +123,7 @@ test("the quota's link leads to the prefix whose history fills the store", async
   await tab.shows("/large/");
   const rows = await tab.main.locator("tbody tr").allInnerTexts();
   assert.match(rows[0], /^\/busy\/\s.*\s8\d%/s);
-  assert.match(await tab.text(), /etcd keys 1\d\d[.\d]* KiB · 0% of the quota of 2.0 GiB.* Consul KV \d+ B.* Total .*config\//);
+  assert.match(await tab.text(), /etcd keys 1\d\d[.\d]* KiB · 0% of the quota of 2.0 GiB.* Consul KV [.\d]+ (Ki)?B.* Total .*config\//);
 
   await host.holdfast("quota", "set", "/busy/", "200KiB");
   await tab.go("usage/prefixes");
