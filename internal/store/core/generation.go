@@ -67,10 +67,19 @@ func (g *generation) retire() {
 	g.release()
 }
 
+// released reports whether g, which the caller has acquired, was retired without a successor. Its
+// engine may then be closed. Handshakes check this, because a dial can outlive the request that began it.
+func (c *currentMachine) released(g *generation) bool {
+	return g.current.Err() != nil && g == c.current.Load()
+}
+
 // Revoked reports whether a certificate is revoked, according to this member's applied state.
 func (c *currentMachine) Revoked(cert policy.Certificate) (bool, error) {
 	g := c.acquire()
 	defer g.release()
+	if c.released(g) {
+		return false, ErrStopped
+	}
 	return g.machine.Revoked(cert)
 }
 
@@ -79,6 +88,10 @@ func (c *currentMachine) Revoked(cert policy.Certificate) (bool, error) {
 func (c *currentMachine) AuthorityRow(key []byte) ([]byte, error) {
 	g := c.acquire()
 	defer g.release()
+	if c.released(g) {
+		return nil, ErrStopped
+	}
+
 	page, err := g.machine.Space(mvcc.SpaceCA).Read(g.machine.Engine(), mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true})
 	if err != nil || len(page.KVs) == 0 {
 		return nil, err
