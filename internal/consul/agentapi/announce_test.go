@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -115,6 +116,7 @@ func FuzzAnnouncement(f *testing.F) {
 	f.Add(binary.AppendUvarint(nil, 1<<20))
 	f.Add(binary.AppendUvarint(nil, 1<<63))
 	f.Fuzz(func(t *testing.T, body []byte) {
+		fuzztest.Limit(t, len(body))
 		large, _ := errors.AsType[announcement](decodeAnnouncement(body))
 		if large.bytes < 0 || large.bytes > catalog.MaxResultBytes {
 			t.Errorf("a server can make the agent reserve %d bytes", large.bytes)

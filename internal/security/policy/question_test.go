@@ -1,6 +1,10 @@
 package policy
 
-import "testing"
+import (
+	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+)
 
 // oneSubject gives every subject the same permissions.
 type oneSubject struct{ Grant }
@@ -54,6 +58,7 @@ func FuzzParseQuestion(f *testing.F) {
 	f.Add("write:key:some:a:b")
 	f.Add("do:action:one:")
 	f.Fuzz(func(t *testing.T, text string) {
+		fuzztest.Limit(t, len(text))
 		if q, ok := ParseQuestion(text); ok && (q.String() != text || !q.Space.IsConsul()) {
 			t.Errorf("%q is parsed as %v", text, q)
 		}

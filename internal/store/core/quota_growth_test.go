@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 func keepValue(key string) state.Op {
@@ -196,6 +197,7 @@ func FuzzRemovedHolders(f *testing.F) {
 	f.Add([]byte(holderArray("a", "b")), []byte(holderArray()))
 	f.Add([]byte("null"), []byte(`{"Holders":1}`))
 	f.Fuzz(func(t *testing.T, before, after []byte) {
+		fuzztest.Limit(t, len(before)+len(after))
 		removed := removedHolders(before, after)
 		if len(removed) > 0 && len(removedHolders(after, before)) > 0 {
 			t.Error("both directions remove a holder, so releases could go on without end")
