@@ -182,6 +182,10 @@ func (l *Levels) tick(now time.Time) {
 	if m.FeatureLevel() >= l.highest || now.Before(l.nextAt) {
 		return
 	}
+
+	// A member writes the row before it publishes its level, so these are read in the opposite order.
+	// Both could otherwise be applied in between, and the missing row would raise the level at once.
+	lowest := m.LowestLevel()
 	row, revision, err := readUpgrade(m)
 	if err != nil {
 		l.log.Error("failed to read the upgrade state", "error", err)
@@ -190,7 +194,7 @@ func (l *Levels) tick(now time.Time) {
 	}
 	known := row.Level == l.highest
 	next := upgradeRow{Level: l.highest}
-	switch lowest := m.LowestLevel(); {
+	switch {
 	case lowest < l.highest:
 		if !l.mixed(m) || known && row.Since == 0 {
 			return // some members have not published a level yet, or the row is up to date
