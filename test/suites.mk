@@ -332,23 +332,23 @@ CORRUPTION := ^Test(BitFlips|Repairs|Exchanges)
 # process. TestIOErrors requires 9 GB of memory, and runs twice.
 test-scorecard-storage: build ## Run the scenarios with failed and interrupted writes (over an hour)
 	cd test && tests=$$($(GOTEST) -list . ./scorecard) && printf '%s\n' "$$tests" TestIOErrors | grep ^Test | grep -Ev '$(CORRUPTION)' | \
-		xargs -P 3 -I TEST env SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '^TEST$$' ./scorecard
+		xargs -P 3 -I TEST env HOLDFAST_FULL=$(if $(filter short,$(SCORECARD)),0,1) $(SUITE) -timeout 600m -run '^TEST$$' ./scorecard
 
 test-scorecard-corruption: build ## Run the scenarios with corrupt files (over an hour)
-	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m -run '$(CORRUPTION)' ./scorecard
+	cd test && HOLDFAST_FULL=$(if $(filter short,$(SCORECARD)),0,1) $(SUITE) -timeout 600m -run '$(CORRUPTION)' ./scorecard
 
 # Requires root and FUSE. The full setting requires 20 GB of memory and 15 GB of disk space.
 test-scorecard-load: build ## Run the load and recovery scenarios of the scorecard (20 minutes)
-	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 300m -run '^TestScorecard' ./e2e
+	cd test && HOLDFAST_FULL=$(if $(filter short,$(SCORECARD)),0,1) $(SUITE) -timeout 300m -run '^TestScorecard' ./e2e
 
 test-lease-expiry: build ## Let a million leases expire at once, and kill the leader (15 minutes)
-	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 70m -run '^TestLeaseExpiry' ./e2e
+	cd test && HOLDFAST_FULL=$(if $(filter short,$(SCORECARD)),0,1) $(SUITE) -timeout 70m -run '^TestLeaseExpiry' ./e2e
 
 test-login-flood: build ## Measure puts beside 10,000 failed logins per second
-	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -run '^TestLoginFlood' ./e2e
+	cd test && HOLDFAST_FULL=$(if $(filter short,$(SCORECARD)),0,1) $(SUITE) -run '^TestLoginFlood' ./e2e
 
 test-connection-floods: build ## Measure reads and memory during six kinds of connection flood
-	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -run '^TestConnectionFloods' ./e2e
+	cd test && HOLDFAST_FULL=$(if $(filter short,$(SCORECARD)),0,1) $(SUITE) -run '^TestConnectionFloods' ./e2e
 
 # Runs three members with backups, and a fault or a rotation every 20 s. FOR sets the duration. Writes
 # samples, profiles and logs to bin/soak. Requires root.

@@ -23,8 +23,8 @@ import (
 	"go.uber.org/zap"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // verify holds everything that was acknowledged against what each member has, and members against each other.

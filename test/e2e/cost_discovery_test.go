@@ -13,8 +13,8 @@ import (
 	"github.com/miekg/dns"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // crowdedService is a member with 50 instances of the service web, each on a node of its own, with two checks.

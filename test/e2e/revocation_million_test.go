@@ -19,8 +19,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // longList is a cluster of three whose authority big has revoked very many certificates.

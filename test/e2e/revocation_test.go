@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 // held is one live connection that a revocation must close, or must not close.

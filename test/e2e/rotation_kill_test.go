@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // TestRotationOfAllKeysFollowsItsPlan: what the command shows, does and leaves to the operator, and that status asks for it after a member was removed.

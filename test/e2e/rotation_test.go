@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // TestRotationOfRootsKeepsProgramsServing follows docs/security/key-rotation.md with real programs under load, while a member and three hosts are down. It replaces the

@@ -12,21 +12,22 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // TestScorecardBackupsRestoreLostCluster covers scenario 26 of the scorecard: every machine is lost under load, and the cluster comes back out of its continuous backup on a host
 // that has the recovery code only. HOLDFAST_S3 names a place in S3 (with AWS_ variables in the environment) instead of a directory.
 func TestScorecardBackupsRestoreLostCluster(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
 	var lost, back []float64
 	var writes int
-	for i := range record.Pick(2, 20) {
+	for i := range sample.Pick(2, 20) {
 		t.Run(strconv.Itoa(i), func(t *testing.T) {
-			x := loseMachines(t, record.Pick(1, 3))
+			x := loseMachines(t, sample.Pick(1, 3))
 			lost, back, writes = append(lost, x.lost.Seconds()), append(back, x.back.Seconds()), writes+x.writes
 		})
 	}

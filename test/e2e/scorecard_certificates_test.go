@@ -18,9 +18,10 @@ import (
 	"google.golang.org/grpc"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // refusesTLS reports whether a listener refuses a certificate. With TLS 1.3 a client may learn that only after its own handshake has succeeded,
@@ -60,7 +61,7 @@ func replace(t *testing.T, from, to string) {
 // TestScorecardCertificateReplacementFailsNoRequest covers scenario 22 of the scorecard: certificates and the CRL are replaced under load, and every listener of every member refuses every kind of
 // invalid certificate.
 func TestScorecardCertificateReplacementFailsNoRequest(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
 	c := withClients(t, clustertest.New(t, clustertest.Etcd, 3))
@@ -142,7 +143,7 @@ func TestScorecardCertificateReplacementFailsNoRequest(t *testing.T) {
 			}
 		})
 	}
-	rotations := record.Pick(3, 50)
+	rotations := sample.Pick(3, 50)
 	for i := range rotations {
 		server, peer, gone := c.CA.Issue(fmt.Sprintf("server-%d", i)), c.CA.Issue(fmt.Sprintf("peer-%d", i)), c.CA.Issue(fmt.Sprintf("gone-%d", i))
 		check(t, os.WriteFile(crl+".made", c.CA.CRL(revoked, gone), 0o644))

@@ -19,8 +19,9 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // floodLatency is the p99 latency that a flood may cause for established clients.
@@ -81,12 +82,12 @@ func call(f *http2.Framer, stream uint32, method string, end bool) error {
 func floods() []flood {
 	listAll := []byte{0, 0, 0, 0, 6, 0x0a, 1, 0, 0x12, 1, 0} // Range of everything
 	return []flood{
-		{"half-open handshakes", record.Pick(500, 20_000), func(ctx context.Context, address string, _ *tls.Config) {
+		{"half-open handshakes", sample.Pick(500, 20_000), func(ctx context.Context, address string, _ *tls.Config) {
 			if conn, err := dialRaw(ctx, address); err == nil {
 				stay(ctx, conn)
 			}
 		}},
-		{"handshakes that stop after the first bytes", record.Pick(200, 5000), func(ctx context.Context, address string, _ *tls.Config) {
+		{"handshakes that stop after the first bytes", sample.Pick(200, 5000), func(ctx context.Context, address string, _ *tls.Config) {
 			conn, err := dialRaw(ctx, address)
 			if err != nil {
 				return
@@ -94,7 +95,7 @@ func floods() []flood {
 			conn.Write([]byte{0x16, 3, 1, 0x02, 0x00, 1, 0, 1, 0xfc, 3, 3}) // the server may be gone
 			stay(ctx, conn)
 		}},
-		{"slow headers", record.Pick(100, 2000), func(ctx context.Context, address string, conf *tls.Config) {
+		{"slow headers", sample.Pick(100, 2000), func(ctx context.Context, address string, conf *tls.Config) {
 			raw, err := dialRaw(ctx, address)
 			if err != nil {
 				return
@@ -117,7 +118,7 @@ func floods() []flood {
 				}
 			}
 		}},
-		{"rapid resets", record.Pick(4, 50), func(ctx context.Context, address string, conf *tls.Config) {
+		{"rapid resets", sample.Pick(4, 50), func(ctx context.Context, address string, conf *tls.Config) {
 			conn, f, err := dialH2(ctx, address, conf)
 			if err != nil {
 				return
@@ -129,7 +130,7 @@ func floods() []flood {
 				}
 			}
 		}},
-		{"pings", record.Pick(4, 50), func(ctx context.Context, address string, conf *tls.Config) {
+		{"pings", sample.Pick(4, 50), func(ctx context.Context, address string, conf *tls.Config) {
 			conn, f, err := dialH2(ctx, address, conf)
 			if err != nil {
 				return
@@ -141,7 +142,7 @@ func floods() []flood {
 				}
 			}
 		}},
-		{"windows of one byte", record.Pick(20, 500), func(ctx context.Context, address string, conf *tls.Config) {
+		{"windows of one byte", sample.Pick(20, 500), func(ctx context.Context, address string, conf *tls.Config) {
 			conn, f, err := dialH2(ctx, address, conf, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1})
 			if err != nil {
 				return
@@ -160,7 +161,7 @@ func floods() []flood {
 // TestConnectionFloodsUseBoundedMemory: clients that open connections or streams and then send nothing must not use unlimited memory or descriptors, or block
 // other clients.
 func TestConnectionFloodsUseBoundedMemory(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-connection-floods` runs it")
 	}
 	var limit syscall.Rlimit
@@ -197,7 +198,7 @@ func runFlood(t *testing.T, f flood, total *floodResults) {
 		m := admin.measureFor(d)
 		return m.p99(), m.Failed
 	}
-	quiet, _ := measure(record.Pick(time.Second, 5*time.Second))
+	quiet, _ := measure(sample.Pick(time.Second, 5*time.Second))
 	base, descriptors := anonymous(t, s.Members[0].Process), openFiles(t, s.Members[0].Process)
 
 	flooding, stop := context.WithCancel(ctx)
@@ -226,7 +227,7 @@ func runFlood(t *testing.T, f flood, total *floodResults) {
 			<-time.After(50 * time.Millisecond)
 		}
 	}()
-	loud, failed := measure(record.Pick(3*time.Second, 30*time.Second))
+	loud, failed := measure(sample.Pick(3*time.Second, 30*time.Second))
 	stop()
 	work.Wait()
 	<-sampled

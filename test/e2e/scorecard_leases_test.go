@@ -12,19 +12,20 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // TestLeaseExpiryIsFastButNeverEarly lets many leases with one key each expire in the same second. It
 // kills the leader only when half of them are gone, because a new leader restarts their different
 // TTLs, which spreads the remaining expiries.
 func TestLeaseExpiryIsFastButNeverEarly(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-lease-expiry` runs it")
 	}
 	const grantRate, expiryRate = 2000, 5000 // leases per second on two slow cores
 	const quiet = 5 * time.Second
-	leases := record.Pick(2000, 1_000_000)
+	leases := sample.Pick(2000, 1_000_000)
 	if n, err := strconv.Atoi(os.Getenv("HOLDFAST_LEASES")); err == nil {
 		leases = n
 	}

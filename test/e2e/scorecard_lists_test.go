@@ -24,8 +24,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // lengths is a codec that does not decode answers: the client must not be what takes the time.
@@ -79,9 +80,9 @@ func (c *testCluster) fillLists(ctx context.Context, total int64) {
 
 // TestScorecardLargeListsLoseNoEvent covers scenario 16 of the scorecard: full lists in a loop on the port on which a thousand watchers wait for events.
 func TestScorecardLargeListsLoseNoEvent(t *testing.T) {
-	size, lists := record.Pick[int64](8<<20, 500<<20), record.Pick(2, 10)
-	watchers, rate, lasts := record.Pick(100, 1000), 200, record.Pick(2*time.Second, time.Minute)
-	if testing.Short() && !record.Full() {
+	size, lists := sample.Pick[int64](8<<20, 500<<20), sample.Pick(2, 10)
+	watchers, rate, lasts := sample.Pick(100, 1000), 200, sample.Pick(2*time.Second, time.Minute)
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
 	if n, err := strconv.ParseInt(os.Getenv("ROW16_BYTES"), 10, 64); err == nil {
@@ -208,11 +209,11 @@ func (s slowly) Read(b []byte) (int, error) {
 // TestScorecardSlowReadersUseBoundedMemory covers scenario 17 of the scorecard: clients that request all keys and read only a kilobyte a second must not use more memory than the member's budget,
 // or block other clients. A client that reads as fast as it can gets one answer that is larger than the budget.
 func TestScorecardSlowReadersUseBoundedMemory(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
-	for _, megabytes := range record.Pick([]int64{16}, []int64{64, 1024}) { // within and above the budget
-		t.Run(fmt.Sprint(megabytes, "MB"), func(t *testing.T) { readListsSlowly(t, megabytes<<20, record.Pick(4, 50)) })
+	for _, megabytes := range sample.Pick([]int64{16}, []int64{64, 1024}) { // within and above the budget
+		t.Run(fmt.Sprint(megabytes, "MB"), func(t *testing.T) { readListsSlowly(t, megabytes<<20, sample.Pick(4, 50)) })
 	}
 }
 
@@ -242,7 +243,7 @@ func readListsSlowly(t *testing.T, size int64, readers int) {
 	if held, budget := max(whole.held, inPieces.held), 256<<20+response; held > budget {
 		t.Errorf("responses held %d MB, want at most %d MB", held>>20, budget>>20)
 	}
-	if cut := c.metric(0, "holdfast_answers_cut_total"); record.Full() && cut == 0 {
+	if cut := c.metric(0, "holdfast_answers_cut_total"); sample.Full() && cut == 0 {
 		t.Error("no slow response was cut, although other clients waited")
 	}
 	above := func(r slowReading) int64 { return (r.peak - base) >> 20 }
@@ -328,7 +329,7 @@ func (c *testCluster) slowReaders(ctx context.Context, readers int, call string,
 	}
 	r := slowReading{peak: anonymous(t, c.Members[0].Process)}
 	other := c.dial(0)
-	for end := time.Now().Add(record.Pick(3*time.Second, time.Minute)); time.Now().Before(end); {
+	for end := time.Now().Add(sample.Pick(3*time.Second, time.Minute)); time.Now().Before(end); {
 		begin := time.Now()
 		asked, done := context.WithTimeout(ctx, 20*time.Second)
 		_, err := other.Get(asked, "list/00000001")

@@ -16,13 +16,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // TestLoginFloodFailsNoPut: a flood of wrong passwords must not keep a client that has a token from working, nor use unlimited memory. Attempts for
 // one name are soon refused without a hash. Those for ever new names all want one.
 func TestLoginFloodFailsNoPut(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-login-flood` runs it")
 	}
 	t.Run("one-name", func(t *testing.T) { floodLogins(t, "one name", func(int) string { return "root" }) })
@@ -49,7 +50,7 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 		}
 		return m
 	}
-	quiet := measure(record.Pick(500*time.Millisecond, 3*time.Second))
+	quiet := measure(sample.Pick(500*time.Millisecond, 3*time.Second))
 	base, audit, used := peak, diskUsage(t, c.Members[0].DataDir+"/audit"), spent(t, member)
 
 	bad := &badLogins{t: t, name: name}
@@ -64,8 +65,8 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 	defer work.Wait()
 	defer stop()
 	began := time.Now()
-	work.Go(func() { bad.send(flooding, record.Pick(500, 10_000)) })
-	loud := measure(record.Pick(2*time.Second, 10*time.Second))
+	work.Go(func() { bad.send(flooding, sample.Pick(500, 10_000)) })
+	loud := measure(sample.Pick(2*time.Second, 10*time.Second))
 	stop()
 	seconds := time.Since(began).Seconds()
 	cores := (spent(t, member) - used).Seconds() / seconds
@@ -82,7 +83,7 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 	t.Logf("%.0f bad logins a second for %s, %.0f s: %d hashed, %d refused without a hash, %d given up after %v; a good client's puts: %v (before: %v); "+
 		"memory %d MB above %d MB, %.2f cores, %.1f MB of audit record; load of the machine %s",
 		rate, what, seconds, bad.hashed.Load(), bad.refused.Load(), bad.givenUp.Load(), loginPatience, loud, quiet, (peak-base)>>20, base>>20, cores, float64(audit)/1e6, machineLoad())
-	record.Target(t, "login-flood", loud.p99() <= 50*time.Millisecond && loud.Failed == 0 && (rate >= 9900 || !record.Full()),
+	record.Target(t, "login-flood", loud.p99() <= 50*time.Millisecond && loud.Failed == 0 && (rate >= 9900 || !sample.Full()),
 		"At %s logins per second for %s, the p99 latency of puts went from %s to %s.%s", thousands(int(rate)), what, rounded(quiet.p99()), rounded(loud.p99()), loud.failures())
 }
 

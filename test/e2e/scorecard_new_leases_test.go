@@ -14,16 +14,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // TestScorecardNewLeasesCanBeRenewedAtOnce covers scenario 31 of the scorecard: leases are granted through a follower, which applies each before the leader does: that one has
 // watchers to tell and writes to take. They are renewed and looked at in the same moment.
 func TestScorecardNewLeasesCanBeRenewedAtOnce(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
-	leases, watchers, writers := record.Pick(200, 2000), record.Pick(1000, 20_000), 32
+	leases, watchers, writers := sample.Pick(200, 2000), sample.Pick(1000, 20_000), 32
 	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()

@@ -10,17 +10,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // TestScorecardLargeStoreRestartsWithAllKeys covers scenario 27 of the scorecard: the start of a member with much data after kill -9, until it answers a linearizable read.
 // ROW27_KEYS is how many keys of 1,000 bytes there are.
 func TestScorecardLargeStoreRestartsWithAllKeys(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
 	const perTxn, size = 100, 1000
-	keys := record.Pick(20_000, 10_000_000)
+	keys := sample.Pick(20_000, 10_000_000)
 	if n, err := strconv.Atoi(os.Getenv("ROW27_KEYS")); err == nil {
 		keys = n
 	}
@@ -43,7 +44,7 @@ func TestScorecardLargeStoreRestartsWithAllKeys(t *testing.T) {
 	})
 	loaded := time.Since(began)
 	var slowest time.Duration
-	for range record.Pick(1, 5) {
+	for range sample.Pick(1, 5) {
 		_, err := cl.Put(ctx, "last", "x") // something to apply again
 		check(t, err)
 		c.Members[0].Kill()

@@ -13,14 +13,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/lab/powerfs"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // TestScorecardSlowDiskMovesLeadership covers scenario 12 of the scorecard: under writes, each sync of the leader's disk begins to take 1 to 2 s, and another member has to take over.
 func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("`make test-scorecard-load` runs it")
 	}
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
@@ -47,7 +48,7 @@ func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
 	var times []time.Duration
 	var handedOver int
 	var slowestPut time.Duration
-	for range record.Pick(1, 10) {
+	for range sample.Pick(1, 10) {
 		l.more(50)
 		leader, delay := slices.Index(c.Members, c.Leader()), time.Second+rand.N(time.Second)
 		logged := len(c.Members[leader].Log.String())
@@ -75,7 +76,7 @@ func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
 	l.stop(0, 1, 2)
 	slices.Sort(times)
 	slowest := times[len(times)-1]
-	if record.Full() && slowest > 5*time.Second {
+	if sample.Full() && slowest > 5*time.Second {
 		t.Errorf("leadership moved after %v, want at most 5s", slowest)
 	}
 	t.Logf("the leader's syncs take 1 to 2 s, %d times: another member leads after p50 %v, max %v; %d times the leader handed over because of its disk; "+

@@ -28,8 +28,8 @@ import (
 	"golang.org/x/crypto/ocsp"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testca"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 const (

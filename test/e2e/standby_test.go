@@ -14,8 +14,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // startStandby starts a standby of s and waits until it follows.
@@ -33,7 +34,7 @@ func startStandby(t *testing.T, s *testCluster) *clustertest.Host {
 func TestScorecardFailoverLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	var pauses []float64
-	for i := range record.Pick(1, 20) {
+	for i := range sample.Pick(1, 20) {
 		t.Run(strconv.Itoa(i), func(t *testing.T) { pauses = append(pauses, takeOver(t).Seconds()) })
 	}
 	if t.Failed() {

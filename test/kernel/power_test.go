@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/lab/powerfs"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // imageDir returns the directory with the guest's files, or skips the test.

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"syscall"
 
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // print writes the figures for people.

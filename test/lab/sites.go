@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 // With -sites, the slots are dealt out to the sites in turn, and packets between sites take half the

@@ -15,7 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 // seedsPerProcessor seeds share a processor, because a seed mostly waits.

@@ -18,8 +18,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 var errEIO = errors.New("input/output error")
@@ -316,7 +317,7 @@ func TestIOErrors(t *testing.T) {
 	notInBrief(t)
 	boundHeap(t)
 	s := seed(t)
-	workers := record.Pick(2, 6) // they mostly wait
+	workers := sample.Pick(2, 6) // they mostly wait
 	var pool []*testMember
 	for i := range workers {
 		pool = append(pool, newCluster(t, 1, newRand(s, uint64(i))).members[0])
@@ -327,7 +328,7 @@ func TestIOErrors(t *testing.T) {
 		o.config.Advertise, o.config.Bootstrap = m.config.Advertise, m.config.Bootstrap
 	}
 	l := newLedger()
-	goal, step := int64(record.Pick(40, part(5_000))), int64(record.Pick(37, 1))
+	goal, step := int64(sample.Pick(40, part(5_000))), int64(sample.Pick(37, 1))
 	var y tally
 	var operations, strikes int64
 	start, tick := time.Now(), progress(t, int(goal/step))
@@ -381,7 +382,7 @@ func TestIOErrorsOfOne(t *testing.T) {
 	boundHeap(t)
 	s := seed(t)
 	var y tally
-	rounds := record.Pick(3, part(700))
+	rounds := sample.Pick(3, part(700))
 	var worst time.Duration
 	n, acked := int64(1), int64(0)
 	var c *cluster
@@ -405,7 +406,7 @@ func TestIOErrorsOfOne(t *testing.T) {
 			check(t, l.trim(cl, 300))
 		}
 		k := &strike{n: n, done: []float64{0, 0, 1, 0.5}[n%4], stay: n%3 == 0}
-		n = n%700 + int64(record.Pick(61, 1))
+		n = n%700 + int64(sample.Pick(61, 1))
 		if n%2 == 0 { // from the start on
 			victim.drop()
 			old := victim.disk

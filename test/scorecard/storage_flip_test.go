@@ -26,7 +26,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/storage"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // content is what a data directory says, as digests: of the log's entries, of the state's rows, of the small files, of the audit
@@ -311,7 +312,7 @@ func TestBitFlips(t *testing.T) {
 
 	var mu sync.Mutex
 	counts, classes := map[string]int{}, map[string]map[string]int{}
-	queue, step := make(chan flipper), progress(t, record.Pick(60, part(100_000)))
+	queue, step := make(chan flipper), progress(t, sample.Pick(60, part(100_000)))
 	var wait sync.WaitGroup
 	for _, o := range pool {
 		wait.Go(func() {
@@ -339,7 +340,7 @@ func TestBitFlips(t *testing.T) {
 		})
 	}
 	start := time.Now()
-	random, heads := record.Pick(60, part(100_000)), 0
+	random, heads := sample.Pick(60, part(100_000)), 0
 	for i := range random { // half over all bytes, half over kinds of files alike: large files are few
 		o := originals[i%len(originals)]
 		queue <- o.position(rng, i/len(originals)%2 == 0)
@@ -349,7 +350,7 @@ func TestBitFlips(t *testing.T) {
 			if f.used > 0 && (f.class == "blob" || f.class == reservedSegment) { // also in the short setting
 				queue <- flipper{o, f, rng.Int64N(f.used), uint(rng.UintN(8))}
 			}
-			for at := range min(f.size, int64(record.Pick(0, 64+24+32+120))) { // header, salt, commitment, frame 0
+			for at := range min(f.size, int64(sample.Pick(0, 64+24+32+120))) { // header, salt, commitment, frame 0
 				queue <- flipper{o, f, at, uint(rng.UintN(8))}
 				heads++
 			}
@@ -360,7 +361,7 @@ func TestBitFlips(t *testing.T) {
 	for _, c := range slices.Sorted(maps.Keys(classes)) {
 		t.Logf("%-18s %v", c, classes[c])
 	}
-	whole := record.Pick(2, part(600))
+	whole := sample.Pick(2, part(600))
 	refused := 0
 	for i := range whole {
 		o := originals[i%len(originals)]

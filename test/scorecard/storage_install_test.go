@@ -15,8 +15,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // The steps of docs/formats/raft-log.md, "Receiving a snapshot", that are operations of the receiver's disk.
@@ -176,7 +177,7 @@ func TestInstallInterrupted(t *testing.T) {
 	if len(lengths) != 5 {
 		t.Fatalf("not every step is seen: %v", lengths)
 	}
-	all := plan(record.Pick(1, part(50)), lengths, rng)
+	all := plan(sample.Pick(1, part(50)), lengths, rng)
 	steps, tick := map[string]map[string]int{}, progress(t, len(all))
 	for round, x := range all {
 		tick()

@@ -30,8 +30,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 func check(t *testing.T, err error) {
@@ -59,7 +59,7 @@ func newRand(seed, stream uint64) *rand.Rand { return rand.New(rand.NewPCG(seed,
 // notInBrief leaves a test out of `make test`: its short setting takes more than some seconds.
 func notInBrief(t *testing.T) {
 	t.Helper()
-	if testing.Short() && !record.Full() {
+	if testing.Short() && !sample.Full() {
 		t.Skip("takes longer than `make test` may; `go test ./scorecard` runs it")
 	}
 }

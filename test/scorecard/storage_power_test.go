@@ -9,8 +9,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // errPower is what a disk says after its power was cut.
@@ -166,7 +167,7 @@ func (c *cluster) verify(l *ledger, round int) {
 func TestPowerLoss(t *testing.T) {
 	s := seed(t)
 	for _, size := range []int{1, 3} {
-		rounds, acked, start := record.Pick(6/size, part(1000)), int64(0), time.Now()
+		rounds, acked, start := sample.Pick(6/size, part(1000)), int64(0), time.Now()
 		step := progress(t, rounds)
 		for done := 0; done < rounds; {
 			c := newCluster(t, size, newRand(s, uint64(done+size)))
@@ -194,7 +195,7 @@ func TestPowerLoss(t *testing.T) {
 func TestPowerLossOfSome(t *testing.T) {
 	boundHeap(t)
 	s := seed(t)
-	rounds := record.Pick(2, part(300))
+	rounds := sample.Pick(2, part(300))
 	var c *cluster
 	step := progress(t, rounds)
 	l, acked := newLedger(), int64(0)

@@ -17,8 +17,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // What may come of a bit that flips in the state of one member of three.
@@ -53,9 +54,9 @@ func (r *repairs) add(class, what string) {
 func TestRepairs(t *testing.T) {
 	notInBrief(t)
 	s, start := seed(t), time.Now()
-	limit := start.Add(record.Pick(time.Hour, repairTime(t)))
-	clusters := record.Pick(1, 6) // much of the time is spent on waiting
-	rounds := record.Pick(6, part(100_000)) / clusters
+	limit := start.Add(sample.Pick(time.Hour, repairTime(t)))
+	clusters := sample.Pick(1, 6) // much of the time is spent on waiting
+	rounds := sample.Pick(6, part(100_000)) / clusters
 	r := &repairs{counts: map[string]int{}, classes: map[string]map[string]int{}}
 	t.Run("clusters", func(t *testing.T) {
 		for i := range clusters {
@@ -90,8 +91,8 @@ func TestRepairsEverywhere(t *testing.T) {
 	rng, l := newRand(seed(t), 9), newLedger()
 	c := newCluster(t, 3, rng, func(o *config.Config) { o.Seal.ScrubBytesPerSecond = 1 << 30 })
 	check(t, c.startAll())
-	rounds, start := record.Pick(1, part(1000)), time.Now()
-	limit, done, composed := start.Add(record.Pick(time.Hour, repairTime(t))), 0, 0
+	rounds, start := sample.Pick(1, part(1000)), time.Now()
+	limit, done, composed := start.Add(sample.Pick(time.Hour, repairTime(t))), 0, 0
 	for ; done < rounds && time.Now().Before(limit); done++ {
 		check(t, c.fillTables(l, rng))
 		var damaged []string

@@ -15,8 +15,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // full makes every operation that needs space fail from the n-th one on, until there is space again.
@@ -172,7 +173,7 @@ func TestDiskFullAnywhere(t *testing.T) {
 	notInBrief(t)
 	boundHeap(t)
 	s := seed(t)
-	pool := twins(t, record.Pick(2, 6), newRand(s, 11))
+	pool := twins(t, sample.Pick(2, 6), newRand(s, 11))
 	m := pool[0]
 	l := newLedger()
 	m.mustStart()
@@ -208,9 +209,9 @@ func TestDiskFullAnywhere(t *testing.T) {
 		})
 	}
 	tried, start := 0, time.Now()
-	for n := int64(1); n <= length; n += int64(record.Pick(61, 1)) {
+	for n := int64(1); n <= length; n += int64(sample.Pick(61, 1)) {
 		for _, syncs := range []bool{false, true} {
-			if record.Full() || syncs == (n%2 == 0) {
+			if sample.Full() || syncs == (n%2 == 0) {
 				queue <- &full{n: n, syncs: syncs}
 				tried++
 			}
@@ -235,7 +236,7 @@ func TestReserve(t *testing.T) {
 		cl, err := dial(c.members...)
 		check(t, err)
 		var raise, resume time.Duration
-		rounds := record.Pick(1, 25)
+		rounds := sample.Pick(1, 25)
 		for round := range rounds {
 			victim := c.members[round%size]
 			w := l.writer(s)

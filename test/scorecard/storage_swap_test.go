@@ -14,7 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // exchange is one way to replace data on a disk by valid data of another place or time.
@@ -164,8 +165,8 @@ func TestExchanges(t *testing.T) {
 		counts[x.how][what]++
 	}
 	start := time.Now()
-	all := append(wholeFiles(now, old, others), blocks(now, old, record.Pick(8, part(1500)), rng)...)
-	if !record.Full() {
+	all := append(wholeFiles(now, old, others), blocks(now, old, sample.Pick(8, part(1500)), rng)...)
+	if !sample.Full() {
 		rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		all = all[:30]
 	}

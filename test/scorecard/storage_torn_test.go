@@ -14,7 +14,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // lastWrite is the newest write to one kind of file, and the world in the moment before it.
@@ -148,18 +149,18 @@ type tearing struct {
 
 // tearings are the ways to tear w. The short setting has one, which differs with i.
 func (w *lastWrite) tearings(i int, rng *rand.Rand) (all []tearing) {
-	places := offsets(len(w.data), record.Full(), rng)
-	if !record.Full() {
+	places := offsets(len(w.data), sample.Full(), rng)
+	if !sample.Full() {
 		places = places[i%len(places) : i%len(places)+1]
 	}
 	for _, at := range places {
 		for k, how := range tears {
-			if record.Full() && rng.IntN(1000) < part(1000) || !record.Full() && (i+at)%3 == k {
+			if sample.Full() && rng.IntN(1000) < part(1000) || !sample.Full() && (i+at)%3 == k {
 				all = append(all, tearing{func() *vfs.MemFS { return w.torn(at, how) }, fmt.Sprintf("torn at %d of %d, then %s", at, len(w.data), how), how == "garbage"})
 			}
 		}
 	}
-	for sector := w.at / 512; record.Full() && sector <= (w.at+int64(len(w.data))-1)/512; sector++ {
+	for sector := w.at / 512; sample.Full() && sector <= (w.at+int64(len(w.data))-1)/512; sector++ {
 		all = append(all, tearing{func() *vfs.MemFS { return w.hole(sector) }, fmt.Sprintf("without sector %d", sector), false})
 	}
 	return all
@@ -207,7 +208,7 @@ func TestTornWrites(t *testing.T) {
 	boundHeap(t)
 	s := seed(t)
 	rng := newRand(s, 6)
-	pool := twins(t, record.Pick(2, 3), rng)
+	pool := twins(t, sample.Pick(2, 3), rng)
 	m := pool[0]
 	l := newLedger()
 	writes := map[string]*lastWrite{}

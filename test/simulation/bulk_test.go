@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 // verdict is the result of one seed, which a child process prints on a separate line.

@@ -15,7 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 // release is a released version, with which today's members have to form a cluster.

@@ -17,7 +17,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 // The files that a run writes, relative to the root of the repository.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 var (

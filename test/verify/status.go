@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/test/scorecard/record"
+	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
 // suiteFailure is the key of result.Fixes that stands for the failure of the suite. The other keys are

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
-	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // recordRuns records one run for each word, as `make verify` would. A word is "pass", "miss", "fail"

@@ -1,30 +1,16 @@
-// Package record reports the figures of docs/reference/reliability.md, and selects the size of the
-// scorecard's samples.
+// Package record reports figures to `make verify` and `make search`, which copy them from a test's
+// output to their report.
 package record
 
-import (
-	"fmt"
-	"os"
-)
-
-// Full reports whether SCORECARD=full asks for large samples.
-func Full() bool { return os.Getenv("SCORECARD") == "full" }
-
-// Pick returns short or full, according to Full.
-func Pick[T any](short, full T) T {
-	if Full() {
-		return full
-	}
-	return short
-}
+import "fmt"
 
 // Logger is a test, or the testkit.Scope of a program.
 type Logger interface {
 	Logf(format string, args ...any)
 }
 
-// Figure reports a result for a scenario of docs/reference/reliability.md. `make verify` copies the
-// text from the log to that page, so it must consist of complete sentences on one line.
+// Figure reports a result for a scenario of docs/reference/reliability.md. The text must consist of
+// complete sentences on one line.
 func Figure(t Logger, scenario, format string, args ...any) {
 	t.Logf("figure %s: %s", scenario, fmt.Sprintf(format, args...))
 }
@@ -33,7 +19,8 @@ func Figure(t Logger, scenario, format string, args ...any) {
 const Missed = "**Missed.**"
 
 // Target is like Figure, for a guarantee whose result depends on the machine. A miss does not fail
-// the test, but `make verify` shows it until a contributor names its fix.
+// the test, which may share its machine with other work. It fails `make verify` and `make search`,
+// which run such tests alone.
 func Target(t Logger, scenario string, met bool, format string, args ...any) {
 	if !met {
 		format = Missed + " " + format
