@@ -1,3 +1,8 @@
-// Package k8s compares Holdfast with Kubernetes' own code: its providers of encrypted values, its parser of EncryptionConfiguration, and
-// its client of KMS v2. It is a separate module, so that none of that code is in the binary.
+//go:build kubernetes
+
+// Package k8s compares Holdfast with Kubernetes' providers of encrypted values, its parser of
+// EncryptionConfiguration, and its client of KMS v2.
+//
+// The separate module keeps that code out of the binary, and the build tag keeps it out of
+// `make lint`.
 package k8s

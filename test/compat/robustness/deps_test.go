@@ -1,7 +1,10 @@
+//go:build tidy
+
 package main
 
+// The suite imports these packages, so `go mod tidy` must keep their requirements. The build tag keeps
+// etcd's server out of every build and of `make lint`.
 import (
-	// What the suite imports: named here so that `go mod tidy` keeps the sums of all of it.
 	_ "github.com/stretchr/testify/require"
 	_ "go.etcd.io/etcd/tests/v3/framework"
 	_ "go.etcd.io/etcd/tests/v3/framework/e2e"
