@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // checkedRequests pairs the arguments of `access check` with a request that needs that permission.
@@ -74,18 +75,18 @@ var checkedRequests = []struct{ check, request, body, shows string }{
 
 // requester returns a function that sends requests with the certificate in a directory. A port that
 // rejects the certificate counts as status 403.
-func (s *testCluster) requester(dir, consul string) func(request, body string) (int, string) {
+func requester(s *fixture.TestCluster, dir, consul string) func(request, body string) (int, string) {
 	// All callers share the admin's transport, which must not repeat the handshake for each request.
-	transport := &http.Transport{TLSClientConfig: loadIdentity(s.t, s.Path(dir)), MaxIdleConnsPerHost: 32}
-	s.t.Cleanup(transport.CloseIdleConnections)
+	transport := &http.Transport{TLSClientConfig: fixture.LoadIdentity(s.T, s.Path(dir)), MaxIdleConnsPerHost: 32}
+	s.T.Cleanup(transport.CloseIdleConnections)
 	return func(request, body string) (int, string) {
 		method, path, _ := strings.Cut(request, " ")
 		base := s.Members[0].URL(clustertest.Client)
 		if strings.HasPrefix(path, "/v1/") {
 			base = consul
 		}
-		r, err := http.NewRequestWithContext(s.t.Context(), method, base+path, strings.NewReader(body))
-		check(s.t, err)
+		r, err := http.NewRequestWithContext(s.T.Context(), method, base+path, strings.NewReader(body))
+		testkit.Check(s.T, err)
 		r.Header.Set("Content-Type", "application/json")
 		response, err := transport.RoundTrip(r)
 		if err != nil {
@@ -93,14 +94,14 @@ func (s *testCluster) requester(dir, consul string) func(request, body string) (
 		}
 		defer response.Body.Close()
 		text, err := io.ReadAll(response.Body)
-		check(s.t, err)
+		testkit.Check(s.T, err)
 		return response.StatusCode, string(text)
 	}
 }
 
 func TestAccessCheckAgreesWithRequests(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP, clustertest.Gossip)))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP, clustertest.Gossip)))
 	consul := s.Admin.URL(clustertest.ConsulHTTP)
 	s.Members[0].AwaitLog("serving discovery")
 	names := []string{"program", "twin", "user", "stranger"}
@@ -116,7 +117,7 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 	} {
 		s.Must(strings.Fields(command)...)
 	}
-	admin := s.requester("an-admin", consul)
+	admin := requester(s, "an-admin", consul)
 	for _, name := range names {
 		admin("PUT /v1/catalog/register", `{"Address":"127.0.0.2","Node":"`+strings.Replace(name, "twin", "TWIN", 1)+`"}`)
 	}
@@ -130,7 +131,7 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 		s.Must(strings.Fields(change)...)
 		var callers sync.WaitGroup
 		for _, name := range names {
-			send := s.requester(name, consul)
+			send := requester(s, name, consul)
 			callers.Go(func() {
 				for _, c := range checkedRequests {
 					verb, resource, _ := strings.Cut(strings.ReplaceAll(c.check, "SELF", name), " ")
@@ -169,12 +170,12 @@ func mayNow(t *testing.T, admin func(request, body string) (int, string), name, 
 
 func TestAccessCheckSpellsKeysAsRequestsDo(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP)))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP)))
 	s.Members[0].AwaitLog("serving discovery")
 	s.Must("access", "add", "boss", "--role", "admin")
 	s.Must(strings.Fields("access add app --etcd-rw session: --etcd-rw key: --etcd-ro acl: --etcd-rw etcd:a --consul-kv-rw rw/ --consul-kv-ro ro/")...)
-	admin := s.requester("boss", "")
-	app := s.requester("app", s.Admin.URL(clustertest.ConsulHTTP))
+	admin := requester(s, "boss", "")
+	app := requester(s, "app", s.Admin.URL(clustertest.ConsulHTTP))
 
 	types := admintypes.ResourceTypes("server")
 	for _, word := range append(types, "key", "query", "other") {
@@ -213,10 +214,10 @@ func TestAccessCheckSpellsKeysAsRequestsDo(t *testing.T) {
 
 func TestAccessCheckNeedsValidCredential(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	s.Must("access", "add", "boss", "--role", "admin")
 	s.Must("access", "add", "app", "--etcd-rw", "/app/", "--consul-kv-rw", "app/")
-	admin := s.requester("boss", "")
+	admin := requester(s, "boss", "")
 	expect := func(when string, etcd, consul bool) {
 		t.Helper()
 		for resource, want := range map[string]bool{"/app/a": etcd, "consul-kv:app/a": consul} {
@@ -229,14 +230,14 @@ func TestAccessCheckNeedsValidCredential(t *testing.T) {
 
 	var list admintypes.AccessList
 	_, text := admin("GET /holdfast/v1/access?name=app", "")
-	check(t, json.Unmarshal([]byte(text), &list))
+	testkit.Check(t, json.Unmarshal([]byte(text), &list))
 	s.Must("credential", "revoke", list.Identities[0].Credentials[0].ID)
 	expect("after the revocation", false, false)
 
 	subject := admintypes.AccessAdd{Name: "app", Permissions: list.Identities[0].Permissions}
 	subject.ConsulToken = &admintypes.ConsulToken{Digest: strings.Repeat("ab", 32)}
 	body, err := json.Marshal(subject)
-	check(t, err)
+	testkit.Check(t, err)
 	if status, text := admin("POST /holdfast/v1/access/add", string(body)); status != http.StatusOK {
 		t.Fatalf("adding a Consul token: %d %s", status, text)
 	}

@@ -1,11 +1,8 @@
 package e2e
 
 import (
-	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -14,42 +11,13 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
-
-func gunzip(t *testing.T, data []byte) []byte {
-	t.Helper()
-	r, err := gzip.NewReader(bytes.NewReader(data))
-	check(t, err)
-	data, err = io.ReadAll(r)
-	check(t, err)
-	return data
-}
-
-// unpackBundle returns the files of a support bundle by name, with the profiles decompressed.
-func unpackBundle(t *testing.T, file string) map[string][]byte {
-	t.Helper()
-	data, err := os.ReadFile(file)
-	check(t, err)
-	files := map[string][]byte{}
-	for r := tar.NewReader(bytes.NewReader(gunzip(t, data))); ; {
-		header, err := r.Next()
-		if err == io.EOF {
-			return files
-		}
-		check(t, err)
-		_, name, _ := strings.Cut(header.Name, "/")
-		files[name], err = io.ReadAll(r)
-		check(t, err)
-		if path.Ext(name) == ".pprof" {
-			files[name] = gunzip(t, files[name])
-		}
-	}
-}
 
 func TestBundleNamesNoKeyAndNeedsNoQuorum(t *testing.T) {
 	for _, mode := range []clustertest.Mode{clustertest.Server, clustertest.Etcd, clustertest.Consul} {
 		t.Run(string(mode), func(t *testing.T) {
-			mark := "canary" + rand32(7)
+			mark := "canary" + fixture.RandomText(7)
 			c := clustertest.New(t, mode, 3, func(h *clustertest.Host) {
 				switch mode {
 				case clustertest.Etcd:
@@ -72,7 +40,7 @@ func TestBundleNamesNoKeyAndNeedsNoQuorum(t *testing.T) {
 			}
 			collect := func(file string, members int) (out string) {
 				out = first.Must(command(file, "100ms")...)
-				files, found := unpackBundle(t, c.Path(file)), map[string]int{}
+				files, found := fixture.UnpackBundle(t, c.Path(file)), map[string]int{}
 				for name, data := range files {
 					found[path.Base(name)]++
 					if bytes.Contains(data, []byte(mark)) {

@@ -1,35 +1,11 @@
 package e2e
 
 import (
-	"bufio"
-	"fmt"
-	"os"
-	"os/exec"
-	"slices"
-	"strconv"
-	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
-
-// typed runs lines as a user types them. `says TEXT COMMAND…` wants a command to succeed and print TEXT, `fails TEXT COMMAND…` to fail with it.
-func (s *testCluster) typed(script string, env ...string) string {
-	s.t.Helper()
-	cmd := exec.Command("bash", "-c", `set -eE; trap 'echo "failed: $BASH_COMMAND"' ERR
-holdfast() { "$BIN" "$@"; }
-says()  { out=$("${@:2}" 2>&1) && [[ $out == *$1* ]] || { echo "${*:2}: want $1, got: $out"; exit 1; }; }
-fails() { ! out=$("${@:2}" 2>&1) && [[ $out == *$1* ]] || { echo "${*:2}: want a failure with $1, got: $out"; exit 1; }; }
-ec='-newkey ec -pkeyopt ec_paramgen_curve:P-256'
-echo 'open sesame' > word; echo wrong > wrong
-`+script)
-	cmd.Dir, cmd.Env = s.Dir, slices.Concat(s.Admin.Command().Env, env, []string{"BIN=" + clustertest.Binary(s.t)})
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		s.t.Fatalf("%v\n%s", err, out)
-	}
-	return string(out)
-}
 
 // byHand makes a root without keyUsage and crlnumber, and an intermediate with three certificates, of which one is revoked.
 const byHand = `
@@ -77,7 +53,7 @@ $sub -revoke bad.pem -crl_reason keyCompromise; $sub -gencrl -out before.crl; $r
 // TestImportedOpenSSLCAKeepsItsIndex: who trusts the files from before sees the same authority, and openssl's index comes out as it went in.
 func TestImportedOpenSSLCAKeepsItsIndex(t *testing.T) {
 	t.Parallel()
-	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(byHand + `
+	fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)).Typed(byHand + `
 fails --password-file holdfast ca import sub ca/sub
 fails 'password does not decrypt' holdfast ca import sub ca/sub --password-file wrong
 fails 'password does not decrypt' holdfast ca import top ca --password-file wrong
@@ -121,7 +97,7 @@ holdfast rotate ca top
 // TestPKCS12FilesInteroperateWithOpenSSL: authorities out of openssl's files, and certificates into files that openssl opens.
 func TestPKCS12FilesInteroperateWithOpenSSL(t *testing.T) {
 	t.Parallel()
-	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(byHand + `
+	fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)).Typed(byHand + `
 for form in '' '-keypbe PBE-SHA1-3DES -certpbe PBE-SHA1-3DES -macalg sha1'; do
 openssl pkcs12 -export $form -in chain.pem -inkey ca/sub/key.pem -passin 'pass:open sesame' -passout file:word -out sub.p12
 fails 'password does not decrypt' holdfast ca import sub sub.p12 --password-file wrong
@@ -150,7 +126,7 @@ says TripleDES openssl pkcs12 -info -in b.p12 -passin file:word -noout
 // TestExportedCAKeepsLaterRevocations: the copy from the safe comes into another cluster, but not damaged, and not without a word on later revocations.
 func TestExportedCAKeepsLaterRevocations(t *testing.T) {
 	t.Parallel()
-	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(`
+	fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)).Typed(`
 there() { env "$THERE" "$BIN" "$@"; }
 holdfast ca create web
 for n in good bad late; do holdfast cert issue web --profile client --name $n --out $n; done
@@ -181,76 +157,4 @@ for n in bad late; do fails 'certificate revoked' $verify $n/cert.pem; done
 holdfast ca import web web.age --code-file code --as-of-copy
 says '2 revoked' holdfast ca show web
 `, "THERE=HOME="+clustertest.Start(t, clustertest.Server, 1).Admin.Path("home"))
-}
-
-func movingIn(t *testing.T) int {
-	n, err := strconv.Atoi(os.Getenv("HOLDFAST_MOVING_IN"))
-	if err != nil {
-		t.Skip("make test-moving-in")
-	}
-	return n
-}
-
-// TestCAImportWorksWithEasyRSAKeytoolAndAge: easy-rsa, keytool and age.
-func TestCAImportWorksWithEasyRSAKeytoolAndAge(t *testing.T) {
-	movingIn(t)
-	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(`
-easy='/usr/share/easy-rsa/easyrsa --batch'
-$easy init-pki; echo 'set_var EASYRSA_CERT_EXPIRE 200' >> pki/vars; $easy build-ca nopass
-$easy build-server-full vpn nopass; $easy build-client-full ann nopass; cp pki/issued/ann.crt .; $easy revoke ann; $easy gen-crl
-holdfast ca import vpn .
-says 'life*200d' holdfast ca show vpn
-says 'revoked * client */CN=ann' holdfast cert list vpn
-diff <(holdfast cert list vpn --output openssl-index | sort) <(sort pki/index.txt)
-holdfast ca crl vpn --out vpn.crl
-openssl verify -crl_check -CAfile pki/ca.crt -CRLfile vpn.crl pki/issued/vpn.crt
-fails 'certificate revoked' openssl verify -crl_check -CAfile pki/ca.crt -CRLfile vpn.crl ann.crt
-
-mkdir second; (cd second; $easy init-pki; $easy build-ca nopass; $easy build-client-full bob nopass; cp pki/reqs/bob.req ..; EASYRSA_CERT_RENEW=9999 $easy renew bob nopass)
-holdfast ca import second second; holdfast cert revoke second --name bob --reason keyCompromise
-fails compromised holdfast ca sign second --profile client --csr bob.req --out bob.pem
-
-keytool -genkeypair -keystore java.p12 -storepass:file word -keyalg EC -dname CN=Java -ext bc:c -validity 400
-holdfast ca import java java.p12 --password-file word
-holdfast cert issue java --profile client --name a --out a; holdfast rotate ca java; holdfast cert renew a
-for form in '' --legacy; do
-holdfast ca pkcs12 a --out a.p12 --truststore t.p12 --password-file word --replace $form
-says 'CERTIFICATE REQUEST' keytool -certreq -alias 1 -keystore a.p12 -storepass:file word
-says 'trustedCertEntry*trustedCertEntry' keytool -list -keystore t.p12 -storepass:file word
-done
-
-age-keygen -o safe.key
-signer=$(holdfast ca export vpn --out vpn.age --recipient $(age-keygen -y safe.key) | grep -o -- '--signed-by=[^:]*')
-fails --signed-by holdfast ca import vpn vpn.age --identity safe.key --dry-run
-says 'certificates: 2, revocations: 1' holdfast ca import vpn vpn.age --identity safe.key $signer --dry-run
-age -d -i safe.key vpn.age | tail -c +7 | head -c -64 | zstd -d | grep -c 'BEGIN PRIVATE KEY'
-`)
-}
-
-// TestCAImportOfLargeIndexResumesAfterKill: a large index, of which every second line is revoked. The first import is killed.
-func TestCAImportOfLargeIndexResumesAfterKill(t *testing.T) {
-	n := movingIn(t)
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
-	f, err := os.Create(s.Path("index.txt"))
-	check(t, err)
-	w := bufio.NewWriter(f)
-	for i := range n {
-		fmt.Fprintf(w, "%s\t%08X\tunknown\t/O=Example/CN=host%[2]d\n", []string{"V\t400101000000Z\t", "R\t400101000000Z\t240101000000Z,keyCompromise"}[i%2], i+1)
-	}
-	check(t, w.Flush())
-	check(t, f.Close())
-	t.Log(strings.TrimSpace(s.typed(`
-openssl req -x509 $ec -nodes -keyout ca.key -out ca.crt -subj /CN=Large
-"$BIN" ca import large . 2>/dev/null &
-until holdfast audit show | grep 'new revocations among' >/dev/null; do kill -0 $!; done
-kill -9 $!
-fails 'import of this CA has not finished' holdfast ca crl large
-cpu() { awk '{print $14+$15}' /proc/$SERVER/stat; }
-before=$(cpu)
-time holdfast ca import large .
-echo "server: $(( ($(cpu)-before)*10 )) ms of CPU, $(grep VmHWM /proc/$SERVER/status); load $(cat /proc/loadavg)"
-until holdfast ca show large | grep ' revoked'; do kill -0 $SERVER; done
-holdfast ca crl large --out large.crl
-test $(openssl crl -in large.crl -CAfile ca.crt -noout -text | grep -c 'Serial Number') = $((N/2))
-`, fmt.Sprint("N=", n), fmt.Sprint("SERVER=", s.Members[0].Pid()))))
 }

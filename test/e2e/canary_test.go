@@ -16,6 +16,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestNoPlaintextReachesFilesOrLogs writes unique markers as keys, values, user, role and password. It then causes everything that copies data (compaction, flushes, a
@@ -23,9 +25,9 @@ import (
 // the logs.
 func TestNoPlaintextReachesFilesOrLogs(t *testing.T) {
 	t.Parallel()
-	c := withClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags("--snapshot-count", "200", "--snapshot-catchup-entries", "50", "--log-level", "debug")))
+	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags("--snapshot-count", "200", "--snapshot-catchup-entries", "50", "--log-level", "debug")))
 	temp := c.Path("tmp")
-	check(t, os.Mkdir(temp, 0o700))
+	testkit.Check(t, os.Mkdir(temp, 0o700))
 	for _, m := range c.Members {
 		m.Env = []string{"TMPDIR=" + temp}
 	}
@@ -35,48 +37,48 @@ func TestNoPlaintextReachesFilesOrLogs(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	cl := c.dial(0, 1)
+	cl := c.Dial(0, 1)
 	lease, err := cl.Grant(ctx, 3600)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = cl.Put(ctx, key, value, clientv3.WithLease(lease.ID))
-	check(t, err)
-	c.mustCtl("role", "add", role)
-	c.mustCtl("role", "grant-permission", role, "readwrite", key)
-	c.mustCtl("user", "add", user+":"+password)
-	c.mustCtl("user", "grant-role", user, role)
-	c.mustCtl("user", "add", "root:"+password)
-	c.mustCtl("user", "grant-role", "root", "root")
-	c.mustCtl("auth", "enable")
-	if out, err := c.etcdctl("--user", user+":"+password, "get", key, "--print-value-only"); err != nil || strings.TrimSpace(out) != value {
+	testkit.Check(t, err)
+	c.MustCtl("role", "add", role)
+	c.MustCtl("role", "grant-permission", role, "readwrite", key)
+	c.MustCtl("user", "add", user+":"+password)
+	c.MustCtl("user", "grant-role", user, role)
+	c.MustCtl("user", "add", "root:"+password)
+	c.MustCtl("user", "grant-role", "root", "root")
+	c.MustCtl("auth", "enable")
+	if out, err := c.Etcdctl("--user", user+":"+password, "get", key, "--print-value-only"); err != nil || strings.TrimSpace(out) != value {
 		t.Fatalf("the user cannot read its key: %v\n%s", err, out)
 	}
-	if out, err := c.etcdctl("--user", user+":wrong-"+password, "get", key); err == nil {
+	if out, err := c.Etcdctl("--user", user+":wrong-"+password, "get", key); err == nil {
 		t.Fatalf("a wrong password was accepted: %s", out)
 	}
-	if out, err := c.etcdctl("--user", "root:"+password, "auth", "disable"); err != nil {
+	if out, err := c.Etcdctl("--user", "root:"+password, "auth", "disable"); err != nil {
 		t.Fatalf("auth disable: %v\n%s", err, out)
 	}
 
 	// A member that lags far enough gets a snapshot.
 	c.Members[2].Kill()
 	c.Settle()
-	inParallel(t, 16, 3000, func(i int) error {
+	fixture.InParallel(t, 16, 3000, func(i int) error {
 		_, err := cl.Put(ctx, fmt.Sprintf("%s-%d", key, i%50), strings.Repeat(value, 20))
 		return err
 	})
 	got, err := cl.Get(ctx, key)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = cl.Compact(ctx, got.Header.Revision, clientv3.WithCompactPhysical())
-	check(t, err)
+	testkit.Check(t, err)
 	for i := range 2 {
 		_, err = cl.Defragment(ctx, c.Members[i].URL(clustertest.Client))
-		check(t, err)
+		testkit.Check(t, err)
 	}
 	c.Members[2].Start()
 	c.Members[2].AwaitLog("installed a snapshot")
-	late := c.dial(2)
+	late := c.Dial(2)
 	got, err = late.Get(ctx, key)
-	check(t, err)
+	testkit.Check(t, err)
 	if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != value {
 		t.Fatalf("the lagging member does not have the key: %v", got)
 	}
@@ -98,7 +100,7 @@ func TestNoPlaintextReachesFilesOrLogs(t *testing.T) {
 			}
 		}
 	}
-	check(t, filepath.WalkDir(c.Dir, func(path string, d fs.DirEntry, err error) error {
+	testkit.Check(t, filepath.WalkDir(c.Dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}

@@ -6,15 +6,20 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestCertificateLogRevealsRestoreOfOlderBackup: checkpoints and proofs by the commands, and what a restore of an older backup does to them.
 func TestCertificateLogRevealsRestoreOfOlderBackup(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	words := strings.Fields
 	do := func(line string) string { t.Helper(); return s.Must(words(line)...) }
-	save := func(file, line string) { t.Helper(); check(t, os.WriteFile(s.Path(file), []byte(do(line)), 0o600)) }
+	save := func(file, line string) {
+		t.Helper()
+		testkit.Check(t, os.WriteFile(s.Path(file), []byte(do(line)), 0o600))
+	}
 	do("ca init web")
 	do("ca issue client --name bob --out bob")
 	s.Admin.Refused(words("ca log checkpoint --client-cert bob/cert.pem --client-key bob/key.pem"), "permission denied")

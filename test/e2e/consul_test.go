@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"encoding/base64"
 	"fmt"
@@ -23,6 +22,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // guidePKI makes a CA and one certificate for every host with openssl, as the guide does, but with SHA-256.
@@ -31,7 +32,7 @@ func guidePKI(t *testing.T, dir string) {
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip("openssl is not installed")
 	}
-	check(t, os.WriteFile(filepath.Join(dir, "myca.conf"), []byte(`[ ca ]
+	testkit.Check(t, os.WriteFile(filepath.Join(dir, "myca.conf"), []byte(`[ ca ]
 default_ca = myca
 [ myca ]
 unique_subject = no
@@ -58,8 +59,8 @@ authorityKeyIdentifier = keyid:always
 keyUsage = digitalSignature,keyEncipherment
 extendedKeyUsage = serverAuth,clientAuth
 `), 0o600))
-	check(t, os.WriteFile(filepath.Join(dir, "serial"), []byte("000a\n"), 0o600))
-	check(t, os.WriteFile(filepath.Join(dir, "certindex"), nil, 0o600))
+	testkit.Check(t, os.WriteFile(filepath.Join(dir, "serial"), []byte("000a\n"), 0o600))
+	testkit.Check(t, os.WriteFile(filepath.Join(dir, "certindex"), nil, 0o600))
 	for _, args := range [][]string{
 		{"req", "-newkey", "rsa:2048", "-days", "3650", "-x509", "-nodes", "-keyout", "privkey.pem", "-out", "ca.cert", "-subj", "/C=US/ST=New York/L=New York City/O=Example/CN=ConsulCA"},
 		{"req", "-newkey", "rsa:2048", "-nodes", "-out", "consul.csr", "-keyout", "consul.key", "-subj", "/C=US/ST=New York/L=New York City/O=Example/CN=*.example.com"},
@@ -73,19 +74,6 @@ extendedKeyUsage = serverAuth,clientAuth
 	}
 }
 
-// awaitResponse repeats a GET request of Consul's API until good accepts the response, and returns its body.
-func awaitResponse(t *testing.T, h *clustertest.Host, path string, good func(status int, body string) bool) (body string) {
-	t.Helper()
-	h.Eventually(h.Name+" returns the expected response to "+path, func() (err error) {
-		var status int
-		if status, body, err = h.Request(clustertest.ConsulHTTP, "GET "+path, ""); err == nil && !good(status, body) {
-			err = fmt.Errorf("got %d %s", status, body)
-		}
-		return err
-	})
-	return body
-}
-
 // These limits are shorter than the minute after which anti-entropy would repair a missed update.
 const (
 	syncLimit       = 10 * time.Second
@@ -95,40 +83,12 @@ const (
 func awaitResponseWithin(t *testing.T, limit time.Duration, h *clustertest.Host, path string, good func(status int, body string) bool) {
 	t.Helper()
 	began := time.Now()
-	awaitResponse(t, h, path, good)
-	requireWithin(t, limit, began, "the expected response to "+path)
-}
-
-// putKV writes a Consul KV entry through an agent.
-func putKV(h *clustertest.Host, key, value string) error {
-	status, body, err := h.Request(clustertest.ConsulHTTP, "PUT /v1/kv/"+key, value)
-	if err == nil && (status != http.StatusOK || body != "true") {
-		err = fmt.Errorf("writing %s on %s: got %d %s, want true", key, h, status, body)
-	}
-	return err
+	fixture.AwaitResponse(t, h, path, good)
+	fixture.RequireWithin(t, limit, began, "the expected response to "+path)
 }
 
 func hasPeers(n int) func(int, string) bool {
 	return func(_ int, body string) bool { return strings.Count(body, "127.0.0.1:") == n }
-}
-
-// contains accepts a successful response that contains all parts.
-func contains(parts ...string) func(int, string) bool {
-	return func(status int, body string) bool {
-		for _, p := range parts {
-			if !strings.Contains(body, p) {
-				return false
-			}
-		}
-		return status == http.StatusOK
-	}
-}
-
-// resolver asks the DNS of an agent.
-func resolver(h *clustertest.Host) *net.Resolver {
-	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, network, h.Address(clustertest.DNS))
-	}}
 }
 
 // guideCluster has the three servers and the client agent of the guide.
@@ -156,17 +116,17 @@ func TestConsulGuideYieldsSecuredCluster(t *testing.T) {
 	}
 	c.Settle()
 	for _, h := range c.agents {
-		awaitResponse(t, h, "/v1/status/peers", hasPeers(3))
-		awaitResponse(t, h, "/v1/status/leader", contains("127.0.0.1:"))
+		fixture.AwaitResponse(t, h, "/v1/status/peers", hasPeers(3))
+		fixture.AwaitResponse(t, h, "/v1/status/leader", fixture.ResponseWith("127.0.0.1:"))
 	}
 	for _, h := range c.Members {
 		h.AwaitLog(clustertest.ReadyLine)
 	}
 
 	const canary = "a-canary-that-nobody-else-writes"
-	check(t, putKV(c.agent, "app/secret", canary))
+	testkit.Check(t, fixture.PutKV(c.agent, "app/secret", canary))
 	for _, h := range c.agents {
-		awaitResponseWithin(t, syncLimit, h, "/v1/kv/app/secret?raw", contains(canary))
+		awaitResponseWithin(t, syncLimit, h, "/v1/kv/app/secret?raw", fixture.ResponseWith(canary))
 	}
 	out := c.Must("consul", "members", "-http-addr", c.agent.Address(clustertest.ConsulHTTP))
 	for i, kind := range []string{"server", "server", "server", "client"} {
@@ -178,7 +138,7 @@ func TestConsulGuideYieldsSecuredCluster(t *testing.T) {
 	c.rejectsStrangers()
 	c.survivesLossOfLeader()
 	// Everything that is on a disk is sealed.
-	check(t, filepath.WalkDir(c.Dir, func(path string, d fs.DirEntry, err error) error {
+	testkit.Check(t, filepath.WalkDir(c.Dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || filepath.Dir(path) == c.Dir || d.Name() == "consul.json" {
 			return err
 		}
@@ -209,18 +169,18 @@ func (c *guideCluster) discoversService() {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "well") }))
 	t.Cleanup(web.Close)
 	def := fmt.Sprintf(`{"Name": "web", "Tags": ["v1"], "Port": 8080, "Checks": [{"CheckID": "alive", "Name": "alive", "HTTP": %q, "Interval": "200ms"}, {"CheckID": "beat", "Name": "beat", "TTL": "60s"}]}`, web.URL)
-	check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", def, nil))
+	testkit.Check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", def, nil))
 	for _, at := range c.agents {
-		awaitResponseWithin(t, syncLimit, at, "/v1/health/service/web", contains(`"Service":"web"`, `"Status":"critical"`))
+		awaitResponseWithin(t, syncLimit, at, "/v1/health/service/web", fixture.ResponseWith(`"Service":"web"`, `"Status":"critical"`))
 	}
-	check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/check/pass/beat", nil, nil))
+	testkit.Check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/check/pass/beat", nil, nil))
 	for _, at := range c.agents {
-		awaitResponseWithin(t, syncLimit, at, "/v1/health/service/web?passing", contains(`"Service":"web"`))
-		hosts, err := resolver(at).LookupHost(t.Context(), "web.service.consul.")
+		awaitResponseWithin(t, syncLimit, at, "/v1/health/service/web?passing", fixture.ResponseWith(`"Service":"web"`))
+		hosts, err := fixture.Resolver(at).LookupHost(t.Context(), "web.service.consul.")
 		if err != nil || len(hosts) != 1 || hosts[0] != "127.0.0.1" {
 			t.Errorf("DNS of %s: got %v (%v), want 127.0.0.1", at, hosts, err)
 		}
-		_, records, err := resolver(at).LookupSRV(t.Context(), "web", "v1", "service.consul.")
+		_, records, err := fixture.Resolver(at).LookupSRV(t.Context(), "web", "v1", "service.consul.")
 		if err != nil || len(records) != 1 || records[0].Port != 8080 || records[0].Target != "client.node.nyc2.consul." {
 			t.Errorf("SRV of %s: got %+v (%v), want port 8080 of the client", at, records, err)
 		}
@@ -232,7 +192,7 @@ func (c *guideCluster) rejectsStrangers() {
 	t := c.t
 	t.Helper()
 	pair, err := tls.LoadX509KeyPair(c.Path("consul.cert"), c.Path("consul.key"))
-	check(t, err)
+	testkit.Check(t, err)
 	foreign := testca.New(t, "other").Issue("stranger").TLS()
 	rpc := func(certs ...tls.Certificate) error {
 		conf := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"holdfast-agent/1"}}
@@ -244,7 +204,7 @@ func (c *guideCluster) rejectsStrangers() {
 			return err
 		}
 		defer conn.Close()
-		check(t, conn.SetDeadline(time.Now().Add(5*time.Second)))
+		testkit.Check(t, conn.SetDeadline(time.Now().Add(5*time.Second)))
 		if _, err := conn.Write([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")); err != nil {
 			return err
 		}
@@ -261,10 +221,10 @@ func (c *guideCluster) rejectsStrangers() {
 		t.Error("RPC with a certificate of another CA is answered")
 	}
 	plain, err := net.Dial("tcp", c.Members[0].Address(clustertest.Peer))
-	check(t, err)
+	testkit.Check(t, err)
 	defer plain.Close()
 	fmt.Fprint(plain, "POST /agent/1/servers HTTP/1.1\r\nHost: x\r\n\r\n")
-	check(t, plain.SetDeadline(time.Now().Add(5*time.Second)))
+	testkit.Check(t, plain.SetDeadline(time.Now().Add(5*time.Second)))
 	if data, err := io.ReadAll(plain); err == nil && bytes.HasPrefix(data, []byte("HTTP/")) {
 		t.Errorf("RPC in the clear is answered: %q", data)
 	}
@@ -274,7 +234,7 @@ func (c *guideCluster) rejectsStrangers() {
 		stranger.Config["datacenter"], stranger.Config["encrypt"] = "nyc2", key
 		stranger.Launch()
 		stranger.AwaitLog("no agent could be joined")
-		if body := awaitResponse(t, c.Admin, "/v1/agent/members", contains()); strings.Contains(body, fmt.Sprintf("%q", name)) {
+		if body := fixture.AwaitResponse(t, c.Admin, "/v1/agent/members", fixture.ResponseWith()); strings.Contains(body, fmt.Sprintf("%q", name)) {
 			t.Errorf("the agent %s has joined without the gossip key: %s", name, body)
 		}
 		stranger.Kill()
@@ -288,20 +248,20 @@ func (c *guideCluster) survivesLossOfLeader() {
 	victim, client := c.Leader(), c.agent
 	victim.Kill()
 	killed := time.Now()
-	client.Eventually("writes resume", func() error { return putKV(client, "app/after", "the kill") })
-	requireWithin(t, membershipLimit, killed, "resuming writes")
-	awaitResponseWithin(t, membershipLimit, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"critical"`))
+	client.Eventually("writes resume", func() error { return fixture.PutKV(client, "app/after", "the kill") })
+	fixture.RequireWithin(t, membershipLimit, killed, "resuming writes")
+	awaitResponseWithin(t, membershipLimit, client, "/v1/health/node/"+victim.Name, fixture.ResponseWith(`"serfHealth"`, `"critical"`))
 	victim.Launch()
-	awaitResponseWithin(t, membershipLimit, victim, "/v1/kv/app/after?raw&stale", contains("the kill"))
-	awaitResponseWithin(t, membershipLimit, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"passing"`))
-	awaitResponseWithin(t, membershipLimit, victim, "/v1/health/service/web?passing", contains(`"Service":"web"`))
+	awaitResponseWithin(t, membershipLimit, victim, "/v1/kv/app/after?raw&stale", fixture.ResponseWith("the kill"))
+	awaitResponseWithin(t, membershipLimit, client, "/v1/health/node/"+victim.Name, fixture.ResponseWith(`"serfHealth"`, `"passing"`))
+	awaitResponseWithin(t, membershipLimit, victim, "/v1/health/service/web?passing", fixture.ResponseWith(`"Service":"web"`))
 }
 
 // TestConsulServerThatLeavesLosesItsVote: servers with bootstrap_expect found one cluster together; one that leaves gives its vote up.
 func TestConsulServerThatLeavesLosesItsVote(t *testing.T) {
 	t.Parallel()
 	c := clustertest.Start(t, clustertest.Consul, 3)
-	check(t, putKV(c.Members[1], "x", "y"))
+	testkit.Check(t, fixture.PutKV(c.Members[1], "x", "y"))
 	c.Members[2].Must("consul", "leave")
 	<-c.Members[2].Done()
 	awaitResponseWithin(t, membershipLimit, c.Admin, "/v1/status/peers", hasPeers(2))
@@ -322,13 +282,13 @@ func TestConsulReloadAppliesOnlyValidConfiguration(t *testing.T) {
 		server.AwaitLog(line)
 	}
 	hup("reloaded services")
-	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
-	check(t, os.WriteFile(file, []byte(`{"data_dri": 1}`), 0o600))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", fixture.ResponseWith(`"ServiceName":"one"`))
+	testkit.Check(t, os.WriteFile(file, []byte(`{"data_dri": 1}`), 0o600))
 	hup("invalid config key data_dri")
-	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", fixture.ResponseWith(`"ServiceName":"one"`))
 	server.Config["service"] = map[string]any{"name": "two", "port": 2}
 	server.WriteConfig()
-	check(t, server.Call(clustertest.ConsulHTTP, "PUT /v1/agent/reload", nil, nil))
-	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/two", contains(`"ServiceName":"two"`))
-	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", contains("[]"))
+	testkit.Check(t, server.Call(clustertest.ConsulHTTP, "PUT /v1/agent/reload", nil, nil))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/two", fixture.ResponseWith(`"ServiceName":"two"`))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", fixture.ResponseWith("[]"))
 }

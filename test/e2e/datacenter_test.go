@@ -55,14 +55,14 @@ func TestDatacenterSurvivesFailoverRestoreAndEnrollment(t *testing.T) {
 	agent := c.NewAgent("web1")
 	agent.Start()
 	awaitOwnDatacenter(t, agent, first)
-	check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
+	testkit.Check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
 
 	standby := c.NewStandby("standby")
 	discovery(standby)
 	standby.Start("--datacenter", "sfo1")
 	promote := []string{"standby", "promote", "--data-dir", standby.DataDir}
 	standby.Refused(promote, `created with the datacenter "nyc2"`)
-	check(t, standby.Stop())
+	testkit.Check(t, standby.Stop())
 	standby.Start()
 	standby.Must(promote...)
 	awaitOwnDatacenter(t, agent, standby)
@@ -100,7 +100,7 @@ func TestDatacenterCannotBeChanged(t *testing.T) {
 	first := c.Admin
 	first.Start(nyc2...)
 	c.Put("color", "blue")
-	check(t, first.Stop())
+	testkit.Check(t, first.Stop())
 	first.Refused(append(first.Args(), "--datacenter", "dc1"), `created with the datacenter "nyc2"`)
 	first.Refused(append(first.Args(), "--domain", "consul", "--force-new-cluster"), `created with the domain "sd.example"`)
 	first.Start("--force-new-cluster")
@@ -109,9 +109,9 @@ func TestDatacenterCannotBeChanged(t *testing.T) {
 	}
 
 	joiner, token := c.NewMember(), c.Path("token")
-	check(t, os.WriteFile(token, []byte(c.Must("token", "create")), 0o600))
+	testkit.Check(t, os.WriteFile(token, []byte(c.Must("token", "create")), 0o600))
 	joiner.Refused(append(joiner.Args(), "--join-file", token, "--datacenter", "sfo1"), `created with the datacenter "nyc2"`)
-	check(t, os.RemoveAll(joiner.DataDir)) // the token must not be bound to the first key
+	testkit.Check(t, os.RemoveAll(joiner.DataDir)) // the token must not be bound to the first key
 	joiner.Start("--join-file", token)
 	awaitNYC2(t, joiner, first.Name)
 
@@ -119,7 +119,7 @@ func TestDatacenterCannotBeChanged(t *testing.T) {
 	agent.Refused(append(agent.Args(), "-datacenter", "dc1"), "cannot be changed", "nyc2")
 
 	// An identity from `cert issue` lacks the names, so the agent learns them from a member.
-	check(t, os.RemoveAll(agent.Path("identity")))
+	testkit.Check(t, os.RemoveAll(agent.Path("identity")))
 	c.Must("cert", "issue", "agent", "--name", agent.Name, "--out", agent.Path("identity"))
 	agent.Refused(append(agent.Args(), "-datacenter", "dc1"), "cannot be changed", "nyc2")
 	agent.Start()
@@ -147,9 +147,9 @@ func TestDatacenterChangeIsReportedBySnapshotRestore(t *testing.T) {
 	t.Parallel()
 	from := clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS), clustertest.Flags(nyc2...))
 	awaitNYC2(t, from.Admin, from.Admin.Name)
-	check(t, from.Admin.Call(clustertest.ConsulHTTP, "PUT /v1/catalog/register", `{"Node": "db1", "Address": "192.0.2.1"}`, nil))
+	testkit.Check(t, from.Admin.Call(clustertest.ConsulHTTP, "PUT /v1/catalog/register", `{"Node": "db1", "Address": "192.0.2.1"}`, nil))
 	_, snapshot, err := from.Admin.Request(clustertest.ConsulHTTP, "GET /v1/snapshot", "")
-	check(t, err)
+	testkit.Check(t, err)
 	into := clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP))
 	into.Admin.AwaitLog("serving discovery")
 	for h, warns := range map[*clustertest.Host]bool{from.Admin: false, into.Admin: true} {

@@ -8,13 +8,14 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestEnrollingAnAgentUnblocksRotation follows the advice of a rotation that an agent with certificate files
 // delays. The rotation must then continue without an admin, and the agent must survive it.
 func TestEnrollingAnAgentUnblocksRotation(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.Gossip)))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.Gossip)))
 	gossip, host := s.Admin.Address(clustertest.Gossip), s.NewHost("web1")
 	prints := func(want string, args ...string) {
 		t.Helper()
@@ -32,9 +33,9 @@ func TestEnrollingAnAgentUnblocksRotation(t *testing.T) {
 	s.Admin.Refused([]string{"consul", "enroll", "web2", "-out", "web1"}, `is for "web1"`)
 	s.Admin.Refused([]string{"consul", "enroll", "web1", "-out", "client"}, "no record")
 
-	check(t, os.WriteFile(s.Path("members.pem"), []byte(s.Must("ca", "show", "member", "--output", "pem")), 0o600))
+	testkit.Check(t, os.WriteFile(s.Path("members.pem"), []byte(s.Must("ca", "show", "member", "--output", "pem")), 0o600))
 	file := s.Path("web1.json")
-	check(t, os.WriteFile(file, fmt.Appendf(nil, `{"node_name": "web1", "bind_addr": "127.0.0.1", "data_dir": %q, "encrypt": %q, "retry_join": [%q], "retry_interval": "1s",
+	testkit.Check(t, os.WriteFile(file, fmt.Appendf(nil, `{"node_name": "web1", "bind_addr": "127.0.0.1", "data_dir": %q, "encrypt": %q, "retry_join": [%q], "retry_interval": "1s",
 		"ports": {"http": %d, "dns": -1, "serf_lan": %d}, "tls": {"internal_rpc": {"ca_file": %q, "cert_file": %q, "key_file": %q}}}`,
 		s.Path("web1.data"), strings.TrimSpace(s.Must("consul", "keygen", "-cluster")), gossip, host.Port(clustertest.ConsulHTTP), host.Port(clustertest.Gossip),
 		s.Path("members.pem"), s.Path("web1", "cert.pem"), s.Path("web1", "key.pem")), 0o600))

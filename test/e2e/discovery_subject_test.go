@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestSubjectRegistersNeitherMembersHostNorMembersService(t *testing.T) {
@@ -23,10 +24,10 @@ func TestSubjectRegistersNeitherMembersHostNorMembersService(t *testing.T) {
 
 	// The check's target is the member's own port.
 	service := fmt.Sprintf(`{"Name": "web", "Check": {"TCP": %q, "Interval": "1h"}}`, member.Address(clustertest.Client))
-	check(t, os.WriteFile(c.Path("web.json"), []byte(`{"Service": `+service+`}`), 0o600))
+	testkit.Check(t, os.WriteFile(c.Path("web.json"), []byte(`{"Service": `+service+`}`), 0o600))
 	c.Admin.Refused(append(onMember, c.Path("web.json")), "403", "does not check loopback")
 	c.Admin.Retry(append(onAgent, c.Path("web.json"))...)
-	check(t, member.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", service, nil)) // as an admin
+	testkit.Check(t, member.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", service, nil)) // as an admin
 
 	for _, register := range [][]string{onMember, onAgent} {
 		c.Admin.Refused(append(register, "-name", "Consul", "-id", "job"), "403", "service:write")

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestServerAuthorizesDiscoveryByCertificate: three members of `holdfast server` serve discovery with certificates instead of ACLs, gossip under
@@ -22,13 +23,13 @@ import (
 func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 	t.Parallel()
 	const n = 3
-	s := withClients(t, clustertest.Start(t, clustertest.Server, n, clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS, clustertest.Gossip)))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, n, clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS, clustertest.Gossip)))
 	host := s.NewHost("web1")
 	ask := func(i int, conf *tls.Config, method, path, body string) (int, string) {
 		tr := &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}
 		defer tr.CloseIdleConnections()
 		r, err := http.NewRequestWithContext(t.Context(), method, s.Members[i].URL(clustertest.ConsulHTTP)+path, strings.NewReader(body))
-		check(t, err)
+		testkit.Check(t, err)
 		a, err := (&http.Client{Transport: tr, Timeout: 10 * time.Second}).Do(r)
 		if err != nil {
 			return 0, err.Error()
@@ -37,11 +38,11 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 		data, _ := io.ReadAll(a.Body)
 		return a.StatusCode, string(data)
 	}
-	admin, _ := s.issue("admin", "boss")
-	holder, _ := s.issue("client", "app")
+	admin, _ := s.Issue("admin", "boss")
+	holder, _ := s.Issue("client", "app")
 	for i := range n {
-		awaitResponse(t, s.Members[i], "/v1/catalog/nodes", contains(`"m0"`, `"m1"`, `"m2"`))
-		awaitResponse(t, s.Members[i], "/v1/health/state/passing", contains(`"m0"`, `"m1"`, `"m2"`))
+		fixture.AwaitResponse(t, s.Members[i], "/v1/catalog/nodes", fixture.ResponseWith(`"m0"`, `"m1"`, `"m2"`))
+		fixture.AwaitResponse(t, s.Members[i], "/v1/health/state/passing", fixture.ResponseWith(`"m0"`, `"m1"`, `"m2"`))
 	}
 	if status, body := ask(0, admin, http.MethodPut, "/v1/kv/x", "y"); status != 200 || !strings.Contains(body, "true") {
 		t.Errorf("an admin's write: got %d %s, want true", status, body)
@@ -57,7 +58,7 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 	// An agent: its certificate, the members' issuer, and the gossip key, which only an admin is told.
 	s.Must("ca", "issue", "agent", "--profile", "agent", "--name", "web1", "--out", "web1")
 	issuer := s.Path("member.pem")
-	check(t, os.WriteFile(issuer, []byte(s.Must("ca", "show", "member", "--output", "pem")), 0o600))
+	testkit.Check(t, os.WriteFile(issuer, []byte(s.Must("ca", "show", "member", "--output", "pem")), 0o600))
 	key := strings.TrimSpace(s.Must("consul", "keygen", "-cluster"))
 	conf := map[string]any{
 		"node_name": "web1", "bind_addr": "127.0.0.1", "data_dir": s.Path("web1.data"), "encrypt": key, "retry_join": []string{s.Members[1].Address(clustertest.Gossip)}, "retry_interval": "1s",
@@ -66,16 +67,16 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 		"services": []any{map[string]any{"name": "db", "port": 5432}},
 	}
 	data, err := json.Marshal(conf)
-	check(t, err)
+	testkit.Check(t, err)
 	file := s.Path("web1.json")
-	check(t, os.WriteFile(file, data, 0o600))
+	testkit.Check(t, os.WriteFile(file, data, 0o600))
 	host.Spawn("consul", "agent", "-config-file", file)
-	awaitResponse(t, s.Members[2], "/v1/catalog/service/db", contains(`"web1"`))
+	fixture.AwaitResponse(t, s.Members[2], "/v1/catalog/service/db", fixture.ResponseWith(`"web1"`))
 	put := func(path, body string) (int, string) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d%s", host.Port(clustertest.ConsulHTTP), path), strings.NewReader(body))
-		check(t, err)
+		testkit.Check(t, err)
 		a, err := http.DefaultClient.Do(r)
-		check(t, err)
+		testkit.Check(t, err)
 		defer a.Body.Close()
 		data, _ := io.ReadAll(a.Body)
 		return a.StatusCode, string(data)
@@ -86,7 +87,7 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 	if status, body := put("/v1/kv/x", "z"); status != 403 {
 		t.Errorf("the agent writes a key: got %d %s, want 403", status, body)
 	}
-	if hosts, err := resolver(s.Members[1]).LookupHost(t.Context(), "db.service.consul."); err != nil || len(hosts) != 1 {
+	if hosts, err := fixture.Resolver(s.Members[1]).LookupHost(t.Context(), "db.service.consul."); err != nil || len(hosts) != 1 {
 		t.Errorf("DNS: got %v (%v), want one address", hosts, err)
 	}
 	// Revoked, the agent is cut off and gets in no more.
@@ -96,11 +97,11 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 		status, _ := put("/v1/agent/service/register", `{"Name": "late"}`)
 		_, body := ask(0, admin, http.MethodGet, "/v1/catalog/service/late", "")
 		r, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/v1/catalog/nodes", host.Port(clustertest.ConsulHTTP)))
-		check(t, err)
+		testkit.Check(t, err)
 		r.Body.Close()
 		return status != 0 && !strings.Contains(body, "late") && r.StatusCode != 200
 	})
-	requireWithin(t, 20*time.Second, revoked, "refusing the revoked agent")
+	fixture.RequireWithin(t, 20*time.Second, revoked, "refusing the revoked agent")
 	if raw, err := os.ReadFile(s.Path("web1.data", "KEYRING")); err != nil || bytes.Contains(raw, []byte(key)) {
 		t.Errorf("want a KEYRING without the plaintext gossip key (read error: %v)", err)
 	}

@@ -11,12 +11,13 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestSubjectUsesItsLocalAgent follows the Consul tokens of a subject from creation to removal.
 func TestSubjectUsesItsLocalAgent(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.Gossip)))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.Gossip)))
 	host := s.NewHost("web1")
 	s.Admin.Retry("consul", "enroll", "web1", "-out", "web1")
 	host.Spawn("consul", "agent", "-identity", s.Path("web1"), "-data-dir", s.Path("web1.data"), "-bind", "127.0.0.1",
@@ -40,7 +41,7 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 	}
 	read := func(dir, name string) string {
 		data, err := os.ReadFile(s.Path(dir, name))
-		check(t, err)
+		testkit.Check(t, err)
 		return string(data)
 	}
 	add := func(more ...string) []string {
@@ -60,12 +61,12 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 	one, two := read("one", "consul-token"), read("two", "consul-token")
 	testkit.Eventually(t, "the agent forwards the token", func() error { return send(one, "PUT kv/app/a 1", 200) })
 	for _, request := range []string{"PUT kv/other 1", "PUT event/fire/x", "PUT agent/force-leave/m0", "GET operator/keyring"} {
-		check(t, send(one, request, 403))
-		check(t, send("", request, 403))
+		testkit.Check(t, send(one, request, 403))
+		testkit.Check(t, send("", request, 403))
 	}
-	check(t, send("", "PUT kv/app/a 1", 403))
-	check(t, send(one, `PUT agent/service/register {"Name":"db"}`, 403))
-	check(t, send(one, `PUT agent/service/register {"Name":"app"}`, 200))
+	testkit.Check(t, send("", "PUT kv/app/a 1", 403))
+	testkit.Check(t, send(one, `PUT agent/service/register {"Name":"db"}`, 403))
+	testkit.Check(t, send(one, `PUT agent/service/register {"Name":"app"}`, 200))
 	testkit.Eventually(t, "the service is in the catalog", func() error {
 		if out, err := s.Run("consul", "catalog", "services", fmt.Sprint("-http-addr=127.0.0.1:", host.Port(clustertest.ConsulHTTP))); !strings.Contains(out, "app") {
 			return fmt.Errorf("%s: %v", out, err)
@@ -73,35 +74,35 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 		return nil
 	})
 	const leftover = "1b7f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11" // a token that Consul issued
-	check(t, send(leftover, "GET catalog/services", 200))
-	check(t, send(one, `PUT agent/service/register {"Name":"app","Token":"`+leftover+`"}`, 403))
-	check(t, send("recovery", `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200))
+	testkit.Check(t, send(leftover, "GET catalog/services", 200))
+	testkit.Check(t, send(one, `PUT agent/service/register {"Name":"app","Token":"`+leftover+`"}`, 403))
+	testkit.Check(t, send("recovery", `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200))
 	for _, request := range []string{
 		"PUT agent/service/deregister/db", "PUT agent/check/pass/service:db", "PUT agent/maintenance?enable=true", "PUT agent/leave",
 		`PUT catalog/deregister {"Node":"web1"}`, "PUT session/create",
 	} {
 		for _, token := range []string{"", leftover, one, one + "0"} {
-			check(t, send(token, request, 403))
+			testkit.Check(t, send(token, request, 403))
 		}
 	}
-	check(t, send("", "PUT agent/reload", 200))
-	check(t, send("recovery", "PUT agent/maintenance?enable=false", 200))
-	check(t, send("recovery", "PUT kv/app/a 1", 403))
+	testkit.Check(t, send("", "PUT agent/reload", 200))
+	testkit.Check(t, send("recovery", "PUT agent/maintenance?enable=false", 200))
+	testkit.Check(t, send("recovery", "PUT kv/app/a 1", 403))
 	for _, damaged := range []string{one[1:], one[:8], one[:30], `"` + one + `"`} {
-		check(t, send(damaged, "GET catalog/services", 403))
-		check(t, send(damaged, `PUT agent/service/register {"Name":"db"}`, 403))
+		testkit.Check(t, send(damaged, "GET catalog/services", 403))
+		testkit.Check(t, send(damaged, `PUT agent/service/register {"Name":"db"}`, 403))
 	}
 
 	blocked := make(chan error, 1)
 	go func() { blocked <- send(two, "GET kv/app/a?index=1000000&wait=30s", 403) }()
 	s.Must("credential", "revoke", id)
-	check(t, send(one, "GET kv/app/a", 403))
-	check(t, send(two, "GET kv/app/a", 200))
+	testkit.Check(t, send(one, "GET kv/app/a", 403))
+	testkit.Check(t, send(two, "GET kv/app/a", 200))
 	s.Admin.Refused(add("--out", "one", "--consul-token"), "does not contain a valid token")
 	if out := s.Must("access", "remove", "app"); !strings.Contains(out, "consul-token/app/") {
 		t.Errorf("the removal does not name the token:\n%s", out)
 	}
-	check(t, <-blocked)
+	testkit.Check(t, <-blocked)
 	s.Must(add("--out", "three")...)
-	check(t, send(two, "GET kv/app/a", 403))
+	testkit.Check(t, send(two, "GET kv/app/a", 403))
 }

@@ -13,13 +13,15 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestHardeningGuideRejectsInvalidCertificates follows the command lines of the etcd hardening guides: a server certificate, client
 // authentication, a wildcard beside its own loopback address, and etcdctl with all three files.
 func TestHardeningGuideRejectsInvalidCertificates(t *testing.T) {
 	t.Parallel()
-	c := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
+	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	ca, stranger, client := c.CA, testca.New(t, "stranger"), c.ClientCert
 	expired := ca.Issue("expired", func(c *x509.Certificate) {
 		c.NotBefore, c.NotAfter = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)
@@ -28,7 +30,7 @@ func TestHardeningGuideRejectsInvalidCertificates(t *testing.T) {
 	revoked := ca.Issue("revoked")
 	foreign := stranger.Issue("foreign")
 	crl := c.Path("ca.crl")
-	check(t, os.WriteFile(crl, ca.CRL(revoked), 0o644))
+	testkit.Check(t, os.WriteFile(crl, ca.CRL(revoked), 0o644))
 	// The guides give no peer certificates, so this is not the command line of the harness.
 	m, server := c.Members[0], c.ServerCert
 	url, peer := m.URL(clustertest.Client), "http://"+m.Address(clustertest.Peer)
@@ -37,10 +39,10 @@ func TestHardeningGuideRejectsInvalidCertificates(t *testing.T) {
 		"--listen-client-urls", fmt.Sprintf("https://0.0.0.0:%d,%s", m.Port(clustertest.Client), url), "--advertise-client-urls", url,
 		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "infra0="+peer)
 	p.AwaitLog(clustertest.ReadyLine)
-	if out, err := c.etcdctl("put", "foo", "bar"); err != nil || strings.TrimSpace(out) != "OK" {
+	if out, err := c.Etcdctl("put", "foo", "bar"); err != nil || strings.TrimSpace(out) != "OK" {
 		t.Fatalf("put with a good certificate: %v\n%s", err, out)
 	}
-	if out, err := c.etcdctl("get", "foo"); err != nil || out != "foo\nbar\n" {
+	if out, err := c.Etcdctl("get", "foo"); err != nil || out != "foo\nbar\n" {
 		t.Fatalf("get with a good certificate: %v\n%q", err, out)
 	}
 	var refusals sync.WaitGroup // etcdctl retries until its timeout
@@ -57,14 +59,14 @@ func TestHardeningGuideRejectsInvalidCertificates(t *testing.T) {
 		{"a serverAuth-only certificate", serverOnly, "server-only"},
 	} {
 		refusals.Go(func() {
-			if out, err := c.etcdctlAs(bad.pair, "--dial-timeout=3s", "--command-timeout=3s", "get", "foo"); err == nil || strings.Contains(out, "bar") {
+			if out, err := c.EtcdctlAs(bad.pair, "--dial-timeout=3s", "--command-timeout=3s", "get", "foo"); err == nil || strings.Contains(out, "bar") {
 				t.Errorf("a client with %s was served, want a refusal:\n%s", bad.name, out)
 			}
 		})
 		p.AwaitLog(bad.want)
 	}
 	refusals.Wait()
-	if out, err := c.etcdctl("get", "foo"); err != nil || out != "foo\nbar\n" {
+	if out, err := c.Etcdctl("get", "foo"); err != nil || out != "foo\nbar\n" {
 		t.Fatalf("the server does not serve after the refusals: %v\n%s", err, out)
 	}
 	out, err := exec.Command("curl", "--silent", "--noproxy", "*", "--max-time", "5", "--cacert", ca.CertFile(), "--cert", client.CertFile(), "--key", client.KeyFile(),
@@ -80,9 +82,9 @@ func TestHardeningGuideRejectsInvalidCertificates(t *testing.T) {
 // TestPeerPortRejectsUntrustedClients is the guides' two-member cluster with peer certificates, and one with --auto-tls.
 func TestPeerPortRejectsUntrustedClients(t *testing.T) {
 	t.Parallel()
-	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 2))
-	c.mustCtl("put", "foo", "bar")
-	if out := c.mustCtl("get", "foo", "--print-value-only"); out != "bar\n" {
+	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 2))
+	c.MustCtl("put", "foo", "bar")
+	if out := c.MustCtl("get", "foo", "--print-value-only"); out != "bar\n" {
 		t.Fatalf("get = %q, want bar", out)
 	}
 	// A peer port refuses a stranger's certificate and a client without one.
@@ -107,5 +109,5 @@ func TestAutoTLSClusterAcceptsWrites(t *testing.T) {
 	for _, m := range c.Members {
 		m.AwaitReady()
 	}
-	run(t, clustertest.EtcdProgram(t, "etcdctl"), "--insecure-transport=false", "--insecure-skip-tls-verify", "--dial-timeout=30s", "--command-timeout=30s", "--endpoints", c.Members[0].URL(clustertest.Client), "put", "foo", "bar")
+	fixture.Run(t, clustertest.EtcdProgram(t, "etcdctl"), "--insecure-transport=false", "--insecure-skip-tls-verify", "--dial-timeout=30s", "--command-timeout=30s", "--endpoints", c.Members[0].URL(clustertest.Client), "put", "foo", "bar")
 }

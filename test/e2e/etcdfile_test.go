@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,35 +18,25 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// etcdPrograms are the real server and its offline tool.
-type etcdPrograms struct{ etcd, etcdutl string }
-
-// run runs a program that must succeed and returns what it printed.
-func run(t *testing.T, program string, args ...string) string {
-	t.Helper()
-	out, err := testkit.Output(exec.Command(program, args...))
-	check(t, err)
-	return out
-}
-
 // dialAs logs in as a user whose password is the user's name.
-func (c *testCluster) dialAs(user string) *clientv3.Client {
-	c.t.Helper()
-	config := c.config(c.Endpoints())
+func dialAs(c *fixture.TestCluster, user string) *clientv3.Client {
+	c.T.Helper()
+	config := c.Config(c.Endpoints())
 	config.Username, config.Password, config.DialTimeout = user, user, testkit.Patience
-	return c.connect(config)
+	return c.Connect(config)
 }
 
 // startRestored starts the real etcd on a snapshot.
-func startRestored(t *testing.T, file string) *testCluster {
+func startRestored(t *testing.T, file string) *fixture.TestCluster {
 	t.Helper()
-	c := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
+	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	c.CA = nil
-	check(t, os.Mkdir(c.Members[0].DataDir, 0o700))
-	c.placeSnapshot(0, file)
-	c.startEtcd()
+	testkit.Check(t, os.Mkdir(c.Members[0].DataDir, 0o700))
+	c.PlaceSnapshot(0, file)
+	startEtcd(c)
 	return c
 }
 
@@ -58,45 +47,45 @@ func TestEtcdRestoresExportedSnapshot(t *testing.T) {
 	if testing.Short() {
 		keys = 1_500
 	}
-	from := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
+	from := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	from.CA = nil
 	from.Start()
-	compacted := fillForEtcd(t, from.dialAs(""), keys)
+	compacted := fillForEtcd(t, dialAs(from, ""), keys)
 
 	dir := t.TempDir()
 	file, again := filepath.Join(dir, "etcdctl.db"), filepath.Join(dir, "holdfast.db")
-	run(t, clustertest.EtcdProgram(t, "etcdctl"), "--endpoints", from.Members[0].URL(clustertest.Client), "--dial-timeout=1m", "--user", "root:root", "snapshot", "save", file)
+	fixture.Run(t, clustertest.EtcdProgram(t, "etcdctl"), "--endpoints", from.Members[0].URL(clustertest.Client), "--dial-timeout=1m", "--user", "root:root", "snapshot", "save", file)
 	from.Must("ctl", "--endpoints", from.Members[0].URL(clustertest.Client), "--dial-timeout=1m", "--user", "root:root", "snapshot", "save", again)
-	a := from.dialAs("root")
+	a := dialAs(from, "root")
 	now, err := a.Get(t.Context(), "\x00", clientv3.WithFromKey(), clientv3.WithCountOnly())
-	check(t, err)
+	testkit.Check(t, err)
 	for _, f := range []string{file, again} {
 		var status struct {
 			Revision, TotalKey int64
 			Version            string
 		}
-		check(t, json.Unmarshal([]byte(run(t, clustertest.EtcdProgram(t, "etcdutl"), "snapshot", "status", f, "-w", "json")), &status))
+		testkit.Check(t, json.Unmarshal([]byte(fixture.Run(t, clustertest.EtcdProgram(t, "etcdutl"), "snapshot", "status", f, "-w", "json")), &status))
 		if status.Revision != now.Header.Revision || status.TotalKey != now.Count || status.Version != "3.6.0" {
 			t.Errorf("status of %s: %+v, want revision %d and %d keys", f, status, now.Header.Revision, now.Count)
 		}
 	}
-	if table := run(t, clustertest.EtcdProgram(t, "etcdutl"), "snapshot", "status", file, "-w", "table"); !strings.Contains(table, fmt.Sprint(now.Header.Revision)) {
+	if table := fixture.Run(t, clustertest.EtcdProgram(t, "etcdutl"), "snapshot", "status", file, "-w", "table"); !strings.Contains(table, fmt.Sprint(now.Header.Revision)) {
 		t.Errorf("status as a table:\n%s", table)
 	}
 
 	to := startRestored(t, file)
-	b := to.dialAs("root")
+	b := dialAs(to, "root")
 	compareStores(t, a, b, compacted)
 	compareUsers(t, a, b)
 	put, err := b.Put(t.Context(), "new", "value")
-	check(t, err)
+	testkit.Check(t, err)
 	if put.Header.Revision != now.Header.Revision+1 {
 		t.Errorf("the first write has revision %d, the last one before it had %d", put.Header.Revision, now.Header.Revision)
 	}
 	_, err = b.Compact(t.Context(), put.Header.Revision)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = b.Delete(t.Context(), "/", clientv3.WithPrefix())
-	check(t, err)
+	testkit.Check(t, err)
 }
 
 // fillForEtcd writes keys with history before and after a compaction, whose revision it returns, leases, users and roles.
@@ -104,7 +93,7 @@ func fillForEtcd(t *testing.T, c *clientv3.Client, keys int) (compacted int64) {
 	t.Helper()
 	ctx := t.Context()
 	lease, err := c.Grant(ctx, 3600)
-	check(t, err)
+	testkit.Check(t, err)
 	write := func(n int, value string) (revision int64) {
 		for i := 0; i < n; i += 50 {
 			var ops []clientv3.Op
@@ -117,7 +106,7 @@ func fillForEtcd(t *testing.T, c *clientv3.Client, keys int) (compacted int64) {
 				ops = append(ops, op)
 			}
 			resp, err := c.Txn(ctx).Then(ops...).Commit()
-			check(t, err)
+			testkit.Check(t, err)
 			revision = resp.Header.Revision
 		}
 		return revision
@@ -125,32 +114,32 @@ func fillForEtcd(t *testing.T, c *clientv3.Client, keys int) (compacted int64) {
 	write(keys, "first")
 	compacted = write(keys/3, "second")
 	_, err = c.Delete(ctx, "/registry/1", clientv3.WithPrefix())
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = c.Compact(ctx, compacted)
-	check(t, err)
+	testkit.Check(t, err)
 	write(keys/5, "third")
 	_, err = c.Put(ctx, "large", strings.Repeat("x", 1<<20))
-	check(t, err)
+	testkit.Check(t, err)
 	gone, err := c.Put(ctx, "gone", "")
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = c.Delete(ctx, "gone")
-	check(t, err)
+	testkit.Check(t, err)
 	if gone.Header.Revision <= compacted {
 		t.Fatal("nothing was written after the compaction")
 	}
 
 	_, err = c.RoleAdd(ctx, "reader")
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = c.RoleGrantPermission(ctx, "reader", "/registry/", "/registry0", clientv3.PermissionType(clientv3.PermRead))
-	check(t, err)
+	testkit.Check(t, err)
 	for name, role := range map[string]string{"root": "root", "ann": "reader"} {
 		_, err = c.UserAdd(ctx, name, name)
-		check(t, err)
+		testkit.Check(t, err)
 		_, err = c.UserGrantRole(ctx, name, role)
-		check(t, err)
+		testkit.Check(t, err)
 	}
 	_, err = c.AuthEnable(ctx)
-	check(t, err)
+	testkit.Check(t, err)
 	return compacted
 }
 
@@ -159,12 +148,12 @@ func compareStores(t *testing.T, a, b *clientv3.Client, compacted int64) {
 	t.Helper()
 	ctx := t.Context()
 	now, err := a.Get(ctx, "x")
-	check(t, err)
+	testkit.Check(t, err)
 	for _, revision := range []int64{compacted, compacted + 1, (compacted + now.Header.Revision) / 2, now.Header.Revision} {
 		var all [2]*clientv3.GetResponse
 		for i, c := range []*clientv3.Client{a, b} {
 			all[i], err = c.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(revision))
-			check(t, err)
+			testkit.Check(t, err)
 		}
 		if all[0].Header.Revision != all[1].Header.Revision || len(all[0].Kvs) != len(all[1].Kvs) {
 			t.Fatalf("revision %d: want %d keys at revision %d, got %d at %d", revision, len(all[0].Kvs), all[0].Header.Revision, len(all[1].Kvs), all[1].Header.Revision)
@@ -182,16 +171,16 @@ func compareStores(t *testing.T, a, b *clientv3.Client, compacted int64) {
 		t.Errorf("the events since the compaction differ: want %d, got %d", len(want), len(got))
 	}
 	leases, err := b.Leases(ctx)
-	check(t, err)
+	testkit.Check(t, err)
 	wantLeases, err := a.Leases(ctx)
-	check(t, err)
+	testkit.Check(t, err)
 	if len(leases.Leases) != 1 || leases.Leases[0] != wantLeases.Leases[0] {
 		t.Fatalf("want the leases %v, got %v", wantLeases.Leases, leases.Leases)
 	}
 	var attached [2]int
 	for i, c := range []*clientv3.Client{a, b} {
 		info, err := c.TimeToLive(ctx, leases.Leases[0].ID, clientv3.WithAttachedKeys())
-		check(t, err)
+		testkit.Check(t, err)
 		attached[i] = len(info.Keys)
 		if info.GrantedTTL != 3600 || info.TTL < 3000 {
 			t.Errorf("got the TTL %d of %d, want at least 3000 of 3600", info.TTL, info.GrantedTTL)
@@ -208,7 +197,7 @@ func eventsSince(t *testing.T, c *clientv3.Client, from, to int64) (events []str
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for resp := range c.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(from)) {
-		check(t, resp.Err())
+		testkit.Check(t, resp.Err())
 		for _, e := range resp.Events {
 			events = append(events, e.String())
 		}
@@ -227,19 +216,19 @@ func compareUsers(t *testing.T, a, b *clientv3.Client) {
 	var seen [2]string
 	for i, c := range []*clientv3.Client{a, b} {
 		users, err := c.UserList(ctx)
-		check(t, err)
+		testkit.Check(t, err)
 		ann, err := c.UserGet(ctx, "ann")
-		check(t, err)
+		testkit.Check(t, err)
 		roles, err := c.RoleList(ctx)
-		check(t, err)
+		testkit.Check(t, err)
 		reader, err := c.RoleGet(ctx, "reader")
-		check(t, err)
+		testkit.Check(t, err)
 		status, err := c.AuthStatus(ctx)
-		check(t, err)
+		testkit.Check(t, err)
 		seen[i] = fmt.Sprint(users.Users, ann.Roles, roles.Roles, reader.Perm, status.Enabled, status.AuthRevision)
 
 		as, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "ann", Password: "ann", DialTimeout: 30 * time.Second, Logger: zap.NewNop()})
-		check(t, err)
+		testkit.Check(t, err)
 		defer as.Close()
 		if _, err := as.Get(ctx, "/registry/2"); err != nil {
 			t.Errorf("a permitted read failed: %v", err)
@@ -257,24 +246,24 @@ func compareUsers(t *testing.T, a, b *clientv3.Client) {
 // get none.
 func TestOnlyAdminExportsSnapshotForEtcd(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	s.Must("ctl", "put", "key", "value")
 	s.Must("ctl", "snapshot", "save", s.Path("file.db"))
-	restored := startRestored(t, s.Path("file.db")).dialAs("")
+	restored := dialAs(startRestored(t, s.Path("file.db")), "")
 	all, err := restored.Get(t.Context(), "\x00", clientv3.WithFromKey())
-	check(t, err)
+	testkit.Check(t, err)
 	if len(all.Kvs) != 1 || string(all.Kvs[0].Key) != "key" || string(all.Kvs[0].Value) != "value" {
 		t.Errorf("got %v, want only key=value", all.Kvs)
 	}
 	s.Must("ca", "issue", "client", "--name", "reader", "--out", "reader")
 	s.Admin.Refused([]string{"ctl", "--endpoints", s.Members[0].URL(clustertest.Client), "--cacert", "reader/ca.pem", "--cert", "reader/cert.pem", "--key", "reader/key.pem",
 		"snapshot", "save", s.Path("no.db")}, "permission denied")
-	check(t, s.Members[0].Stop())
+	testkit.Check(t, s.Members[0].Stop())
 	record := s.Must("debug", "audit", "--data-dir", s.Admin.DataDir)
 	var outcomes []string
 	for line := range strings.Lines(record) {
 		var e struct{ Action, Outcome string }
-		check(t, json.Unmarshal([]byte(line), &e))
+		testkit.Check(t, json.Unmarshal([]byte(line), &e))
 		if e.Action == "snapshot" {
 			outcomes = append(outcomes, e.Outcome)
 		}

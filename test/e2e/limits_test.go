@@ -13,14 +13,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // sender returns a client of one member that may send and receive anything.
-func (c *testCluster) sender(member int) *clientv3.Client {
-	c.t.Helper()
-	config := c.config([]string{c.Members[member].URL(clustertest.Client)})
+func sender(c *fixture.TestCluster, member int) *clientv3.Client {
+	c.T.Helper()
+	config := c.Config([]string{c.Members[member].URL(clustertest.Client)})
 	config.MaxCallSendMsgSize, config.MaxCallRecvMsgSize = 1<<31-1, 1<<31-1
-	return c.connect(config)
+	return c.Connect(config)
 }
 
 // TestEtcdRequestsUpToTheLimitReachAllMembers checks that requests up to --max-request-bytes reach every member, even if the others have other limits, and that larger ones
@@ -37,7 +39,7 @@ func TestEtcdRequestsUpToTheLimitReachAllMembers(t *testing.T) {
 		limits [3]int // 0: the default
 	}{{"default", [3]int{}}, {"large", [3]int{large, large, large}}, {"different", [3]int{large, 0, 0}}} {
 		t.Run(x.name, func(t *testing.T) {
-			c := withClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30), "--election-timeout", election)))
+			c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30), "--election-timeout", election)))
 			for i, limit := range x.limits {
 				if m := c.Members[i]; limit != 0 {
 					m.Flags = append(m.Flags, "--max-request-bytes", strconv.Itoa(limit))
@@ -50,21 +52,21 @@ func TestEtcdRequestsUpToTheLimitReachAllMembers(t *testing.T) {
 			if limit == 0 {
 				limit = 1536 << 10
 			}
-			first := c.sender(0)
+			first := sender(c, 0)
 			status, err := first.Status(ctx, c.Members[0].URL(clustertest.Client))
-			check(t, err)
+			testkit.Check(t, err)
 			if status.Leader == status.Header.MemberId { // what is asked for goes through a follower
 				other, err := first.Status(ctx, c.Members[1].URL(clustertest.Client))
-				check(t, err)
+				testkit.Check(t, err)
 				_, err = first.MoveLeader(ctx, other.Header.MemberId)
-				check(t, err)
+				testkit.Check(t, err)
 			}
 			value := bytes.Repeat([]byte("v"), limit-1<<10)
 			_, err = first.Put(ctx, "large", string(value))
-			check(t, err)
+			testkit.Check(t, err)
 			for i := range c.Members {
-				got, err := c.sender(i).Get(ctx, "large")
-				check(t, err)
+				got, err := sender(c, i).Get(ctx, "large")
+				testkit.Check(t, err)
 				if len(got.Kvs) != 1 || !bytes.Equal(got.Kvs[0].Value, value) {
 					t.Fatalf("member %d does not return the value that was written", i)
 				}
@@ -74,8 +76,8 @@ func TestEtcdRequestsUpToTheLimitReachAllMembers(t *testing.T) {
 				t.Errorf("a request above the limit: got %v, want ErrRequestTooLarge", err)
 			}
 			for i := range c.Members {
-				_, err := c.dial(i).Put(ctx, "small", "v")
-				check(t, err)
+				_, err := c.Dial(i).Put(ctx, "small", "v")
+				testkit.Check(t, err)
 			}
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // lockAndRegister registers the service shop at a member, and returns a session with the default checks.
@@ -14,7 +15,7 @@ func lockAndRegister(t *testing.T, m *clustertest.Host) string {
 	t.Helper()
 	var session struct{ ID string }
 	m.Eventually(m.Name+" creates a session", func() error { return m.Call(clustertest.ConsulHTTP, "PUT /v1/session/create", nil, &session) })
-	check(t, m.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", map[string]any{"Name": "shop", "Port": 80}, nil))
+	testkit.Check(t, m.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", map[string]any{"Name": "shop", "Port": 80}, nil))
 	return session.ID
 }
 
@@ -40,7 +41,7 @@ func awaitShop(on *clustertest.Host, query string, members ...*clustertest.Host)
 func sessionExists(t *testing.T, on *clustertest.Host, id string) bool {
 	t.Helper()
 	var found []struct{ ID string }
-	check(t, on.Call(clustertest.ConsulHTTP, "GET /v1/session/info/"+id+"?consistent", nil, &found))
+	testkit.Check(t, on.Call(clustertest.ConsulHTTP, "GET /v1/session/info/"+id+"?consistent", nil, &found))
 	return len(found) > 0
 }
 
@@ -74,7 +75,7 @@ func TestMembersWithoutGossipHaveHealth(t *testing.T) {
 	dead.Start()
 	awaitShop(restarted, "?passing", c.Members...)
 	_, snapshot, err := restarted.Request(clustertest.ConsulHTTP, "GET /v1/snapshot", "")
-	check(t, err)
+	testkit.Check(t, err)
 	dead.Kill()
 	restarted.Retry("member", "remove", dead.Name)
 	awaitShop(restarted, "", others...)
@@ -119,7 +120,7 @@ func TestGossipAndRaftContactShareTheMembers(t *testing.T) {
 	awaitShop(first, "?passing", first, second, third)
 
 	// A member that no longer serves discovery has no node.
-	check(t, third.Stop())
+	testkit.Check(t, third.Stop())
 	third.Flags = nil
 	third.Start()
 	awaitShop(first, "", first, second)
@@ -129,7 +130,7 @@ func TestMemberDoesNotEvictAnAgentWithItsName(t *testing.T) {
 	t.Parallel()
 	c := clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP))
 	first := c.Members[0]
-	check(t, first.Stop())
+	testkit.Check(t, first.Stop())
 	clustertest.Listen(clustertest.Gossip)(first)
 	first.Start()
 	agent := c.NewAgent("web1")

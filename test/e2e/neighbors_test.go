@@ -39,13 +39,13 @@ type neighbor struct {
 func addApplication(t *testing.T, c *clustertest.Cluster, name string) *tls.Config {
 	c.Must("access", "add", name, "--etcd-rw", "/"+name+"/", "--consul-kv-rw", name+"/", "--out", c.Path(name))
 	conf, err := testca.LoadTLS(c.Path(name, "ca.pem"), c.Path(name, "cert.pem"), c.Path(name, "key.pem"))
-	check(t, err)
+	testkit.Check(t, err)
 	return conf
 }
 
 func newNeighbor(t *testing.T, name string, conf *tls.Config, m *clustertest.Host) *neighbor {
 	conn, err := grpc.NewClient(m.Address(clustertest.Client), grpc.WithTransportCredentials(credentials.NewTLS(conf)))
-	check(t, err)
+	testkit.Check(t, err)
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: conf.Clone()}}
 	t.Cleanup(func() { conn.Close(); web.CloseIdleConnections() })
 	return &neighbor{name: name, etcd: etcdserverpb.NewKVClient(conn), consul: web, url: m.URL(clustertest.ConsulHTTP)}
@@ -133,7 +133,7 @@ func TestNeighborsLoseNoRequestWhileAQuotaHoldsAFlood(t *testing.T) {
 	)
 	// Without the quota of its prefix, the flood would fill the store.
 	config := filepath.Join(t.TempDir(), "holdfast.yaml")
-	check(t, os.WriteFile(config, fmt.Appendf(nil, "limits: {quota-bytes: %d}\n", 2*limit), 0o600))
+	testkit.Check(t, os.WriteFile(config, fmt.Appendf(nil, "limits: {quota-bytes: %d}\n", 2*limit), 0o600))
 	c := clustertest.Start(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP), clustertest.Flags("--config", config))
 	var neighbors []*neighbor
 	for i, name := range []string{"shop", "billing"} {
@@ -173,7 +173,7 @@ func TestNeighborsLoseNoRequestWhileAQuotaHoldsAFlood(t *testing.T) {
 		t.Errorf("top --sort written lists %+v first, want the subject batch", got)
 	}
 	var top struct{ Keyspaces []admintypes.PrefixReport }
-	check(t, json.Unmarshal([]byte(c.Must("top", "--by", "prefix", "-o", "json")), &top))
+	testkit.Check(t, json.Unmarshal([]byte(c.Must("top", "--by", "prefix", "-o", "json")), &top))
 	w.awaitProgress(neighbors)
 	w.stop()
 
@@ -182,12 +182,12 @@ func TestNeighborsLoseNoRequestWhileAQuotaHoldsAFlood(t *testing.T) {
 	}
 	for _, m := range c.Members {
 		var status admintypes.Status
-		if check(t, m.Call(clustertest.Client, "GET /holdfast/v1/status", nil, &status)); len(status.Alarms) > 0 {
+		if testkit.Check(t, m.Call(clustertest.Client, "GET /holdfast/v1/status", nil, &status)); len(status.Alarms) > 0 {
 			t.Errorf("%s has the alarms %v, want none", m, status.Alarms)
 		}
 	}
 	var list admintypes.QuotaList
-	check(t, c.Admin.Call(clustertest.Client, "GET /holdfast/v1/quotas", nil, &list))
+	testkit.Check(t, c.Admin.Call(clustertest.Client, "GET /holdfast/v1/quotas", nil, &list))
 	if len(list.Quotas) != 1 || list.Quotas[0].Used != accepted.Load() {
 		t.Errorf("got the quotas %+v, want one that uses the %d bytes of the accepted writes", list.Quotas, accepted.Load())
 	}

@@ -24,9 +24,9 @@ type hostKey string
 func currentContext(t *testing.T, h *clustertest.Host) contexts.Context {
 	t.Helper()
 	file, err := contexts.Load(h.Path("home", ".config"))
-	check(t, err)
+	testkit.Check(t, err)
 	current, err := file.Get(file.Current)
-	check(t, err)
+	testkit.Check(t, err)
 	return current
 }
 
@@ -34,8 +34,8 @@ func copyHostKey(t *testing.T, h *clustertest.Host) hostKey {
 	t.Helper()
 	h.Retry("status")
 	dir := t.TempDir()
-	check(t, os.CopyFS(dir, os.DirFS(filepath.Dir(currentContext(t, h).CertFile))))
-	check(t, os.Chmod(filepath.Join(dir, "key.pem"), 0o600))
+	testkit.Check(t, os.CopyFS(dir, os.DirFS(filepath.Dir(currentContext(t, h).CertFile))))
+	testkit.Check(t, os.Chmod(filepath.Join(dir, "key.pem"), 0o600))
 	return hostKey(dir)
 }
 
@@ -62,7 +62,7 @@ func (k hostKey) access(h *clustertest.Host) error {
 func previousSerials(t *testing.T, h *clustertest.Host) (serials []string) {
 	t.Helper()
 	var s admintypes.Status
-	check(t, json.Unmarshal([]byte(h.Retry("status", "-o", "json")), &s))
+	testkit.Check(t, json.Unmarshal([]byte(h.Retry("status", "-o", "json")), &s))
 	for _, a := range s.Advice {
 		if a.Reason == problem.PreviousHostAccess.Reason {
 			for _, match := range regexp.MustCompile(`(\w+) \(member `).FindAllStringSubmatch(a.What, -1) {
@@ -102,13 +102,13 @@ func backupFile(t *testing.T, h *clustertest.Host, code string) []string {
 
 func backupCode(t *testing.T, c *clustertest.Cluster) string {
 	t.Helper()
-	check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
+	testkit.Check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
 	return c.Path("code")
 }
 
 func restoreOn(t *testing.T, h *clustertest.Host, restore []string, flags ...string) {
 	t.Helper()
-	check(t, os.RemoveAll(h.DataDir))
+	testkit.Check(t, os.RemoveAll(h.DataDir))
 	h.Must(slices.Concat(restore, flags, []string{"--name", h.Name, "--data-dir", h.DataDir, "--advertise-host", h.IP})...)
 	h.Start()
 }
@@ -125,14 +125,14 @@ func TestPreviousHostsEndAfterRestore(t *testing.T) {
 	}
 	restoreOn(t, m, restore)
 	again := c.Members[2]
-	check(t, os.RemoveAll(again.DataDir))
+	testkit.Check(t, os.RemoveAll(again.DataDir))
 	again.Flags = []string{"--join", strings.TrimSpace(m.Retry("token", "create"))}
 	again.Start()
 	m.Retry("member", "remove", again.Name)
 	wantPreviousHosts(t, m, []hostKey{operator, lost, rejoined})
 
 	m.Must("cert", "issue", "client", "--name", "app", "--out", c.Path("app")) // the rotation waits for --apply
-	check(t, operator.run(m, "rotate", "ca"))
+	testkit.Check(t, operator.run(m, "rotate", "ca"))
 	m.Retry("rotate", "ca", "--apply")
 	m.Retry("rotate", "ca", "--finish")
 	wantPreviousHosts(t, m, []hostKey{operator}, lost, rejoined)
@@ -161,7 +161,7 @@ func TestRestoredCopyKeepsProductionsHosts(t *testing.T) {
 	if key.run(copied, "credential", "list") == nil {
 		t.Error("the revoked key administers the copy")
 	}
-	check(t, key.run(production, "credential", "list"))
+	testkit.Check(t, key.run(production, "credential", "list"))
 	wantPreviousHosts(t, production, nil)
 }
 
@@ -231,16 +231,16 @@ func TestRemovalEndsKeyOfImage(t *testing.T) {
 	for name, into := range map[string]*[]byte{own.CAFile: &files.CA, own.CertFile: &files.Cert, own.KeyFile: &files.Key} {
 		var err error
 		*into, err = os.ReadFile(name)
-		check(t, err)
+		testkit.Check(t, err)
 	}
-	check(t, contexts.Save(clone.Path("home", ".config"), own, files))
+	testkit.Check(t, contexts.Save(clone.Path("home", ".config"), own, files))
 	before := currentContext(t, clone).CertFile
 	c.Start()
 	if currentContext(t, clone).CertFile == before {
 		t.Fatal("the member has kept the certificate of another host")
 	}
 	replacement := copyHostKey(t, clone)
-	check(t, image.access(m))
+	testkit.Check(t, image.access(m))
 
 	m.Retry("member", "remove", clone.Name)
 	testkit.Eventually(t, "the keys on the removed host are revoked", func() error {
@@ -276,7 +276,7 @@ func TestRotateAllExplainsRenewalOfIssuers(t *testing.T) {
 	if out, err := m.Run("rotate", "--all"); err == nil || !strings.Contains(out, "holdfast rotate ca --finish") {
 		t.Fatalf("got %v, want a failure that names the next step:\n%s", err, out)
 	}
-	check(t, hostKey(c.Path("ann")).run(m, "credential", "list"))
+	testkit.Check(t, hostKey(c.Path("ann")).run(m, "credential", "list"))
 	m.Retry("rotate", "ca", "--finish")
 	before := m.Retry("ca", "show", "client", "--output", "ca")
 	if m.Retry("rotate", "ca"); m.Retry("ca", "show", "client", "--output", "ca") == before {

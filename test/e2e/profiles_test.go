@@ -19,27 +19,29 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestCustomProfilesSurviveRenewal: openssl takes certificates of profiles from a policy file for what they are, also after a renewal.
 func TestCustomProfilesSurviveRenewal(t *testing.T) {
 	t.Parallel()
-	s, words := withClients(t, clustertest.Start(t, clustertest.Server, 1)), strings.Fields
-	check(t, os.WriteFile(s.Path("policy.yaml"), []byte(`own-profiles:
+	s, words := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)), strings.Fields
+	testkit.Check(t, os.WriteFile(s.Path("policy.yaml"), []byte(`own-profiles:
   stamps: {key-usages: [digitalSignature, nonRepudiation], extended-usages: [timeStamping]}
   vpn: {extended-usages: [clientAuth, 1.3.6.1.5.5.7.3.17], life: 7d, max-life: 30d}
 `), 0o600))
 	s.Must(words("ca init corp --policy policy.yaml")...)
 	s.Must(words("ca issue corp --profile stamps --name clock --out stamps")...)
-	s.mustOpenssl(words("verify -x509_strict -purpose timestampsign -CAfile stamps/ca.pem stamps/cert.pem")...)
+	s.MustOpenSSL(words("verify -x509_strict -purpose timestampsign -CAfile stamps/ca.pem stamps/cert.pem")...)
 	s.Admin.Refused(words("ca issue corp --profile vpn --name ann --valid-for 31d --out vpn"), "30d at most")
 	s.Must(words("ca issue corp --profile vpn --name ann --valid-for 7d --out vpn")...)
 	s.Must(words("ca renew vpn")...)
-	if out := s.mustOpenssl(words("x509 -in vpn/cert.pem -noout -ext extendedKeyUsage")...); !strings.Contains(out, "Client Authentication, ipsec Internet Key Exchange") {
+	if out := s.MustOpenSSL(words("x509 -in vpn/cert.pem -noout -ext extendedKeyUsage")...); !strings.Contains(out, "Client Authentication, ipsec Internet Key Exchange") {
 		t.Errorf("got the extended key usages %s, want client authentication and IKE", out)
 	}
 	printed := s.Must(words("ca policy corp")...)
-	check(t, os.WriteFile(s.Path("policy.yaml"), []byte(strings.Replace(printed, "max-life: 30d", "max-life: 8d", 1)), 0o600))
+	testkit.Check(t, os.WriteFile(s.Path("policy.yaml"), []byte(strings.Replace(printed, "max-life: 30d", "max-life: 8d", 1)), 0o600))
 	s.Must(words("ca policy corp --set policy.yaml")...)
 	s.Admin.Refused(words("ca issue corp --profile vpn --name bob --valid-for 9d --out bob"), "8d at most")
 }
@@ -47,31 +49,31 @@ func TestCustomProfilesSurviveRenewal(t *testing.T) {
 // TestSPIFFEClientsAcceptSVIDsAcrossRotation: go-spiffe takes SVIDs and bundles, and makes mutual TLS with them, also while the authority is replaced.
 func TestSPIFFEClientsAcceptSVIDsAcrossRotation(t *testing.T) {
 	t.Parallel()
-	s, domain := withClients(t, clustertest.Start(t, clustertest.Server, 1)), spiffeid.RequireTrustDomainFromString("example.org")
+	s, domain := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)), spiffeid.RequireTrustDomainFromString("example.org")
 	do := func(line string) string { t.Helper(); return s.Must(strings.Fields(line)...) }
 	load := func(dir string) *x509svid.SVID {
 		svid, err := x509svid.Load(s.Path(dir, "cert.pem"), s.Path(dir, "key.pem"))
-		check(t, err)
+		testkit.Check(t, err)
 		return svid
 	}
-	member, _ := s.issue("client", "reader")
+	member, _ := s.Issue("client", "reader")
 	fetch := func(name string) (*spiffebundle.Bundle, error) {
 		return federation.FetchBundle(t.Context(), domain, fmt.Sprintf("https://127.0.0.1:%d/v1/spiffe/%s", s.Members[0].Port(clustertest.Public), name), federation.WithWebPKIRoots(member.RootCAs))
 	}
 	const policy = " --profiles spiffe --san uri:spiffe://example.org/** --field commonName=optional --life 1h"
 	do("ca init mesh --permit uri:example.org" + policy)
 	do("ca init other --key rsa2048" + policy)
-	check(t, os.WriteFile(s.Path("token"), []byte(do("ca grant mesh --to shop --host spiffe://example.org/shop/**")), 0o600))
+	testkit.Check(t, os.WriteFile(s.Path("token"), []byte(do("ca grant mesh --to shop --host spiffe://example.org/shop/**")), 0o600))
 	s.Admin.Refused(strings.Fields("ca issue mesh --token-file token --profile spiffe --host spiffe://example.org/db --out db"), "grant does not allow")
 	do("ca issue mesh --token-file token --profile spiffe --host spiffe://example.org/shop/web --out web")
 	do("ca issue mesh --profile spiffe --host spiffe://example.org/db --key rsa2048 --out db")
 	do("ca issue other --profile spiffe --host spiffe://example.org/shop/web --out stranger")
-	s.mustOpenssl(strings.Fields("verify -x509_strict -CAfile web/ca.pem web/cert.pem")...)
+	s.MustOpenSSL(strings.Fields("verify -x509_strict -CAfile web/ca.pem web/cert.pem")...)
 
 	file, err := x509bundle.Load(domain, s.Path("db", "ca.pem"))
-	check(t, err)
+	testkit.Check(t, err)
 	first, err := fetch("mesh")
-	check(t, err)
+	testkit.Check(t, err)
 	for _, bundle := range []x509bundle.Source{file, first} {
 		for client, good := range map[string]bool{"web": true, "db": false, "stranger": false} {
 			if err := spiffeCall(t, load(client), load("db"), bundle); (err == nil) != good {
@@ -80,16 +82,16 @@ func TestSPIFFEClientsAcceptSVIDsAcrossRotation(t *testing.T) {
 		}
 	}
 	printed, err := spiffebundle.Parse(domain, []byte(do("ca show other --output spiffe")))
-	check(t, err)
+	testkit.Check(t, err)
 	_, _, err = x509svid.Verify(load("stranger").Certificates, printed)
-	check(t, err)
+	testkit.Check(t, err)
 	if _, err := fetch("services"); err == nil {
 		t.Error("the services root is served as a bundle, want an error")
 	}
 
 	do("rotate ca mesh")
 	both, err := fetch("mesh")
-	check(t, err)
+	testkit.Check(t, err)
 	was, _ := first.SequenceNumber()
 	if is, _ := both.SequenceNumber(); is <= was {
 		t.Errorf("got the sequence number %d, want more than %d", is, was)
@@ -97,7 +99,7 @@ func TestSPIFFEClientsAcceptSVIDsAcrossRotation(t *testing.T) {
 	do("rotate ca mesh --apply")
 	renewed := time.Now()
 	do("ca renew web")
-	check(t, spiffeCall(t, load("web"), load("db"), both))
+	testkit.Check(t, spiffeCall(t, load("web"), load("db"), both))
 	if spiffeCall(t, load("web"), load("db"), first) == nil {
 		t.Error("the renewed SVID is of the former key")
 	}
@@ -110,12 +112,12 @@ func TestSPIFFEClientsAcceptSVIDsAcrossRotation(t *testing.T) {
 func spiffeCall(t *testing.T, client, server *x509svid.SVID, bundle x509bundle.Source) error {
 	only := func(id string) tlsconfig.Authorizer { return tlsconfig.AuthorizeID(spiffeid.RequireFromString(id)) }
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Check(t, err)
 	defer l.Close()
 	near, err := net.Dial("tcp", l.Addr().String())
-	check(t, err)
+	testkit.Check(t, err)
 	far, err := l.Accept()
-	check(t, err)
+	testkit.Check(t, err)
 	served := make(chan error, 1)
 	go func() {
 		defer far.Close()

@@ -13,18 +13,19 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 func TestProxyAcceptsOnlyModernTLS(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	s.Must("ca", "create", "db", "--mode", "self-signed")
 	s.Must("cert", "issue", "db", "--profile", "server", "--name", "db", "--host", "127.0.0.1", "--out", s.Path("db"))
 	s.Must("cert", "issue", "db", "--profile", "client", "--name", "ann", "--out", s.Path("ann"))
 	pair, err := tls.LoadX509KeyPair(s.Path("ann", "cert.pem"), s.Path("ann", "key.pem"))
-	check(t, err)
+	testkit.Check(t, err)
 	bundle, err := os.ReadFile(s.Path("db", "ca.pem"))
-	check(t, err)
+	testkit.Check(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(bundle)
 	address := func() string { return fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)) }
@@ -71,11 +72,11 @@ func TestProxyAcceptsOnlyModernTLS(t *testing.T) {
 // authority is replaced, and when the only member that answers has lost the others.
 func TestProxyClosesRevokedConnections(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 3))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
 	s.Must("ca", "init", "db", "--mode", "self-signed")
 	s.Must("ca", "issue", "db", "--profile", "server", "--name", "db", "--host", "127.0.0.1", "--out", s.Path("db"))
 	behind, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Check(t, err)
 	defer behind.Close()
 	go func() {
 		for {
@@ -102,9 +103,9 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 	// say opens a connection and has something repeated. The connection ends with the returned channel.
 	say := func(name string) (ended chan time.Time, err error) {
 		pair, err := tls.LoadX509KeyPair(s.Path(name, "cert.pem"), s.Path(name, "key.pem"))
-		check(t, err)
+		testkit.Check(t, err)
 		bundle, err := os.ReadFile(s.Path("db", "ca.pem"))
-		check(t, err)
+		testkit.Check(t, err)
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(bundle)
 		c, err := tls.Dial("tcp", listen, &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots, MaxVersion: version, NextProtos: []string{"lines"}})
@@ -127,7 +128,7 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 	revoke := func(name string) {
 		t.Helper()
 		ended, err := say(name)
-		check(t, err)
+		testkit.Check(t, err)
 		s.Must("ca", "revoke", "db", "--name", name)
 		revoked := time.Now()
 		select {
@@ -144,7 +145,7 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 		issue(name)
 	}
 	stays, err := say("ann")
-	check(t, err)
+	testkit.Check(t, err)
 	revoke("bob")
 	version = tls.VersionTLS12
 	revoke("carl")

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestRemovedCAVariableStopsOnlyNewMembers(t *testing.T) {
@@ -19,7 +20,7 @@ func TestRemovedCAVariableStopsOnlyNewMembers(t *testing.T) {
 	}
 	m.Env = nil
 	m.Start()
-	check(t, m.Stop())
+	testkit.Check(t, m.Stop())
 	m.Env = env
 	m.Start()
 	m.AwaitLog("weakened: ETCD_CA_FILE")

@@ -11,8 +11,8 @@ func TestCARotationKeepsRevocationsAndConstraints(t *testing.T) {
 	s, url := withPKI(t)
 	s.Must("ca", "init", "web", "--mode", "self-signed", "--pki-url", url)
 	s.Must("ca", "delta", "web", "--on")
-	s.issueClient("web", "gone")
-	s.issueClient("web", "stays")
+	s.IssueClient("web", "gone")
+	s.IssueClient("web", "stays")
 	s.Must("ca", "revoke", "web", "--name", "gone")
 	s.Admin.Refused([]string{"ca", "crl", "web", "--out", "stays/key.pem"}, "contains a private key")
 	for _, file := range []string{"web.crl", "web.pem"} {
@@ -27,11 +27,11 @@ func TestCARotationKeepsRevocationsAndConstraints(t *testing.T) {
 	s.Must("rotate", "ca", "web", "--finish")
 	s.Must("ca", "crl", "web", "--out", "web.crl")
 
-	s.openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=clients", "-days", "900", "-addext", "extendedKeyUsage=clientAuth", "-keyout", "k", "-out", "c")
+	s.OpenSSL("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=clients", "-days", "900", "-addext", "extendedKeyUsage=clientAuth", "-keyout", "k", "-out", "c")
 	s.Must("ca", "import", "clients", "--cert", "c", "--key", "k")
 	s.Admin.Refused([]string{"rotate", "ca", "clients"}, "extended key usages")
 
-	s.issue("client", "eve")
+	s.Issue("client", "eve")
 	s.Must("rotate", "ca")
 	if roots := s.Must("ca", "show", "root", "--output", "ca"); strings.Count(roots, "BEGIN") != 2 {
 		t.Errorf("want two roots during the rotation, got:\n%s", roots)

@@ -17,17 +17,8 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/record"
 	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
-
-// startStandby starts a standby of s and waits until it follows.
-func startStandby(t *testing.T, s *testCluster) *clustertest.Host {
-	t.Helper()
-	b := s.NewStandby("standby")
-	// Its own endpoint stands for a name that leads to the new cluster after a failover.
-	b.Flags = []string{"--endpoints", strings.Join(append(s.Endpoints(), b.URL(clustertest.Client)), ",")}
-	b.Start()
-	return b
-}
 
 // TestScorecardFailoverLosesNoWrite covers scenario 35 of the scorecard: a standby that is killed on the way takes over under load. Nothing that was acknowledged is lost, revisions and
 // leases go on, a watch goes on where it was, and the former cluster accepts nothing.
@@ -48,15 +39,15 @@ func TestScorecardFailoverLosesNoWrite(t *testing.T) {
 // takeOver returns how long nobody could write.
 func takeOver(t *testing.T) time.Duration {
 	t.Helper()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
-	cl := s.dial(0)
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
+	cl := s.Dial(0)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	lease, err := cl.Grant(ctx, 600)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = cl.Put(ctx, "leased", "v", clientv3.WithLease(lease.ID))
-	check(t, err)
-	b := startStandby(t, s)
+	testkit.Check(t, err)
+	b := fixture.StartStandby(t, s)
 
 	acked, last, ended := 0, time.Time{}, make(chan error, 1)
 	go func() {
@@ -71,7 +62,7 @@ func takeOver(t *testing.T) time.Duration {
 	b.Kill()
 	b.Start()
 	code := s.Path("code")
-	check(t, os.WriteFile(code, []byte("nonsense"), 0o600))
+	testkit.Check(t, os.WriteFile(code, []byte("nonsense"), 0o600))
 	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir, "--code-file", code); err == nil {
 		t.Fatalf("a wrong recovery code is accepted:\n%s", out)
 	}
@@ -90,15 +81,15 @@ func takeOver(t *testing.T) time.Duration {
 		t.Error("the former cluster still renews leases: two clients could hold one lock")
 	}
 	former, err := cl.Get(ctx, "n")
-	check(t, err)
+	testkit.Check(t, err)
 	b.AwaitLog(clustertest.ReadyLine)
 
-	next := s.connect(s.config([]string{b.URL(clustertest.Client)}))
+	next := s.Connect(s.Config([]string{b.URL(clustertest.Client)}))
 	_, err = next.Put(ctx, "first", "")
-	check(t, err)
+	testkit.Check(t, err)
 	pause := time.Since(last)
 	now, err := next.Get(ctx, "n")
-	check(t, err)
+	testkit.Check(t, err)
 	if len(now.Kvs) != 1 || string(now.Kvs[0].Value) != strconv.Itoa(acked) || now.Kvs[0].Version != int64(acked) || now.Kvs[0].ModRevision != former.Kvs[0].ModRevision {
 		t.Errorf("%d writes were acknowledged; there is %+v, formerly %+v", acked, now.Kvs, former.Kvs)
 	}
@@ -108,7 +99,7 @@ func takeOver(t *testing.T) time.Duration {
 	}
 	watch := next.Watch(ctx, "n", clientv3.WithRev(former.Kvs[0].ModRevision))
 	put, err := next.Put(ctx, "n", "after")
-	check(t, err)
+	testkit.Check(t, err)
 	if put.Header.Revision != former.Header.Revision+2 {
 		t.Errorf("got revision %d, want %d + 2", put.Header.Revision, former.Header.Revision)
 	}
@@ -121,7 +112,7 @@ func takeOver(t *testing.T) time.Duration {
 	}
 
 	// The unit keeps its command line.
-	check(t, b.Stop())
+	testkit.Check(t, b.Stop())
 	b.Launch()
 	b.AwaitLog(clustertest.ReadyLine)
 	if out := s.Must("status", "--check=false"); !strings.Contains(out, "another cluster has taken over at "+b.URL(clustertest.Client)) {
@@ -132,26 +123,26 @@ func takeOver(t *testing.T) time.Duration {
 	}
 	s.Must("read-only", "off", "--force")
 	_, err = cl.Put(ctx, "n", "again")
-	check(t, err)
+	testkit.Check(t, err)
 	return pause
 }
 
 // TestFailoverFromLostClusterFencesItOnReturn: a standby takes over from a cluster that is gone only if that is accepted, and stops it when it comes back.
 func TestFailoverFromLostClusterFencesItOnReturn(t *testing.T) {
 	t.Parallel()
-	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	s.Must("ctl", "put", "k", "v1")
-	b := startStandby(t, s)
+	b := fixture.StartStandby(t, s)
 	testkit.Until(t, "the standby has the write", func() bool {
 		var status struct{ Revision int64 }
-		check(t, json.Unmarshal([]byte(b.Must("follow", "status", "--data-dir", b.DataDir, "--output", "json")), &status))
+		testkit.Check(t, json.Unmarshal([]byte(b.Must("follow", "status", "--data-dir", b.DataDir, "--output", "json")), &status))
 		return status.Revision >= 2
 	})
 	s.Members[0].Kill()
 	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "--lost") {
 		t.Fatalf("failover without --lost: want a refusal, got %v\n%s", err, out)
 	}
-	check(t, b.Stop()) // it also takes over while it does not run
+	testkit.Check(t, b.Stop()) // it also takes over while it does not run
 	if out, err := b.Run("server", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "holdfast standby run") {
 		t.Errorf("a member starts on the standby's data: %v\n%s", err, out)
 	}
@@ -161,9 +152,9 @@ func TestFailoverFromLostClusterFencesItOnReturn(t *testing.T) {
 	}
 	b.Launch()
 	b.AwaitLog(clustertest.ReadyLine)
-	cl := s.connect(s.config([]string{b.URL(clustertest.Client)}))
+	cl := s.Connect(s.Config([]string{b.URL(clustertest.Client)}))
 	r, err := cl.Get(t.Context(), "k")
-	check(t, err)
+	testkit.Check(t, err)
 	if len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "v1" || r.Header.Revision < 1_000_000_000 {
 		t.Errorf("got %+v at revision %d, want v1 at a revision of at least a billion", r.Kvs, r.Header.Revision)
 	}
@@ -171,7 +162,7 @@ func TestFailoverFromLostClusterFencesItOnReturn(t *testing.T) {
 		t.Errorf("status does not say that the former cluster may come back:\n%s", out)
 	}
 
-	check(t, os.RemoveAll(b.Path("identity"))) // or it has expired
+	testkit.Check(t, os.RemoveAll(b.Path("identity"))) // or it has expired
 	s.Admin.Start()
 	b.AwaitLog("the previous cluster came back and is now read-only")
 	if out, err := s.Run("ctl", "put", "k", "v2"); err == nil {
@@ -180,7 +171,7 @@ func TestFailoverFromLostClusterFencesItOnReturn(t *testing.T) {
 	if out, _ := b.Run("status", "--check"); strings.Contains(out, "has been unreachable since the failover") {
 		t.Errorf("status still waits for the former cluster:\n%s", out)
 	}
-	check(t, s.Admin.Stop())
+	testkit.Check(t, s.Admin.Stop())
 	if _, err := os.Stat(filepath.Join(b.DataDir, "pki", "former")); err == nil {
 		t.Error("the member would ask the former cluster again")
 	}

@@ -41,10 +41,10 @@ func undoCommand(c *clustertest.Cluster, flags ...string) []string {
 func deleteKey(t *testing.T, c *clustertest.Cluster, key string) {
 	t.Helper()
 	if c.Mode == clustertest.Consul {
-		check(t, c.Members[0].Call(clustertest.ConsulHTTP, "DELETE /v1/kv/"+key, nil, nil))
+		testkit.Check(t, c.Members[0].Call(clustertest.ConsulHTTP, "DELETE /v1/kv/"+key, nil, nil))
 		return
 	}
-	check(t, c.Members[0].Call(clustertest.Client, "POST /v3/kv/deleterange", map[string][]byte{"key": []byte(key)}, nil))
+	testkit.Check(t, c.Members[0].Call(clustertest.Client, "POST /v3/kv/deleterange", map[string][]byte{"key": []byte(key)}, nil))
 }
 
 func wantKeys(t *testing.T, c *clustertest.Cluster, want map[string]string) {
@@ -114,13 +114,13 @@ func TestUndoKeepsConsulFlagsAndSkipsLocks(t *testing.T) {
 	}
 	var session struct{ ID string }
 	c.Members[0].Eventually("a session is created", func() error { return call("PUT /v1/session/create", nil, &session) })
-	check(t, call("PUT /v1/kv/shop/lock?acquire="+session.ID, "holder", nil))
-	check(t, call("PUT /v1/kv/shop/settings?flags=18446744073709551615", "blue", nil))
+	testkit.Check(t, call("PUT /v1/kv/shop/lock?acquire="+session.ID, "holder", nil))
+	testkit.Check(t, call("PUT /v1/kv/shop/settings?flags=18446744073709551615", "blue", nil))
 	at := nextSecond(c)
 	deleteKey(t, c, "shop/?recurse")
 	wantPhrases(t, c.Must(undoCommand(c, "--prefix", "shop/", "--at", at, "--yes")...), "1 key with a lease or a session")
 	var entries []struct{ Flags uint64 }
-	if check(t, call("GET /v1/kv/shop/?recurse", nil, &entries)); len(entries) != 1 || entries[0].Flags != 1<<64-1 {
+	if testkit.Check(t, call("GET /v1/kv/shop/?recurse", nil, &entries)); len(entries) != 1 || entries[0].Flags != 1<<64-1 {
 		t.Errorf("got the entries %v, want only the settings, with their flags", entries)
 	}
 }
@@ -132,7 +132,7 @@ func TestUndoFromBackupsAfterTheEncryptionKeyWasRemoved(t *testing.T) {
 	m := c.Members[0]
 	m.Flags = append(m.Flags, "--encryption-provider-config", c.Path("encryption.yaml"))
 	startWithKey := func(name string) {
-		check(t, os.WriteFile(c.Path("encryption.yaml"), fmt.Appendf(nil, `apiVersion: apiserver.config.k8s.io/v1
+		testkit.Check(t, os.WriteFile(c.Path("encryption.yaml"), fmt.Appendf(nil, `apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
 resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secret: %s}]}}]}]`,
 			name, base64.StdEncoding.EncodeToString([]byte(strings.Repeat(name, 32)))), 0o600))
@@ -145,16 +145,16 @@ resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secre
 		m.Retry("backup", "verify", c.Path("backups"), "--code-file", c.Path("code"), "--at", at)
 	}
 	startWithKey("a")
-	check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
-	check(t, os.Mkdir(c.Path("backups"), 0o700))
-	check(t, os.Mkdir(c.Path("tmp"), 0o700))
+	testkit.Check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
+	testkit.Check(t, os.Mkdir(c.Path("backups"), 0o700))
+	testkit.Check(t, os.Mkdir(c.Path("tmp"), 0o700))
 	c.Must("backup", "schedule", c.Path("backups"), "--log-every", "1s")
 	m.Retry("backup", "verify", c.Path("backups"), "--code-file", c.Path("code"))
 	c.Put(key, secret)
 	undo := []string{"undo", "--prefix", "/registry/", "--at", nextSecond(c), "--yes"}
 	deleteKey(t, c, key)
 	awaitBackups()
-	check(t, m.Stop())
+	testkit.Check(t, m.Stop())
 	startWithKey("b")
 
 	fromBackups := func() {
@@ -164,7 +164,7 @@ resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secre
 		cmd := c.Admin.Command(append(undo, "--code-file", c.Path("code"))...)
 		cmd.Env = append(cmd.Env, "TMPDIR="+c.Path("tmp"))
 		out, err := testkit.Output(cmd)
-		check(t, err)
+		testkit.Check(t, err)
 		wantPhrases(t, out, "from the backups", "Brought back 1 key")
 		wantKeys(t, c, map[string]string{key: secret})
 		if left, _ := filepath.Glob(c.Path("tmp", "*")); len(left) > 0 {
@@ -174,7 +174,7 @@ resources: [{resources: [secrets], providers: [{aesgcm: {keys: [{name: %s, secre
 	}
 	fromBackups() // the history has the value, but the cluster cannot decrypt it
 	var status struct{ Header struct{ Revision int64 } }
-	check(t, json.Unmarshal([]byte(c.Must("ctl", "get", "later", "-w", "json")), &status))
+	testkit.Check(t, json.Unmarshal([]byte(c.Must("ctl", "get", "later", "-w", "json")), &status))
 	c.Must("ctl", "compact", fmt.Sprint(status.Header.Revision))
 	fromBackups()
 
@@ -203,7 +203,7 @@ func TestUndoWritesOnlyWhatIsSelected(t *testing.T) {
 
 	var report struct{ Unmatched []string }
 	out := c.Must(append(undo, "--prefix", "shops/", "--exact-key", "shop", "--exact-key", "sho", "-o", "json")...)
-	check(t, json.Unmarshal([]byte(out), &report))
+	testkit.Check(t, json.Unmarshal([]byte(out), &report))
 	if want := []string{"shops/", "sho"}; !slices.Equal(report.Unmatched, want) {
 		t.Errorf("got the unmatched selectors %q, want %q", report.Unmatched, want)
 	}
@@ -249,8 +249,8 @@ func TestUndoReadsTheBackupsForATimeBetweenMarks(t *testing.T) {
 	t.Parallel()
 	c := clustertest.Start(t, clustertest.Server, 1)
 	c.Settle()
-	check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
-	check(t, os.Mkdir(c.Path("backups"), 0o700))
+	testkit.Check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
+	testkit.Check(t, os.Mkdir(c.Path("backups"), 0o700))
 	c.Must("backup", "schedule", c.Path("backups"), "--log-every", "1s")
 	verify := []string{"backup", "verify", c.Path("backups"), "--code-file", c.Path("code")}
 	c.Members[0].Retry(verify...)

@@ -20,9 +20,9 @@ func TestAgentUsesServiceAccountToken(t *testing.T) {
 	t.Parallel()
 	c := clustertest.Start(t, clustertest.Server, 1)
 	public, private, err := ed25519.GenerateKey(nil)
-	check(t, err)
+	testkit.Check(t, err)
 	encode := base64.RawURLEncoding.EncodeToString
-	write := func(name, text string) { check(t, atomicfile.WritePrivate(c.Path(name), []byte(text))) }
+	write := func(name, text string) { testkit.Check(t, atomicfile.WritePrivate(c.Path(name), []byte(text))) }
 	project := func(life time.Duration) {
 		claims := fmt.Appendf(nil, `{"iss":"kubernetes","aud":"holdfast","sub":"cart","exp":%d}`, time.Now().Add(life).Unix())
 		signed := encode([]byte(`{"alg":"EdDSA"}`)) + "." + encode(claims)
@@ -53,7 +53,7 @@ func TestAgentUsesServiceAccountToken(t *testing.T) {
 	agent.AwaitLog("the token has expired")
 	pod.Refused([]string{"cert", "renew", "tls"}, "current token")
 	expiring, _, err := hostcert.In(c.Path("tls")).Pair()
-	check(t, err)
+	testkit.Check(t, err)
 	project(time.Hour)
 	testkit.Until(t, "the agent renews with the new token", func() bool {
 		current, _, err := hostcert.In(c.Path("tls")).Pair()

@@ -1,0 +1,28 @@
+package programs
+
+import (
+	"os"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/providertest"
+	"holdfast.dev/holdfast/test/e2e/fixture"
+)
+
+func transitProvider(t *testing.T) fixture.Provider {
+	p, version := providertest.StartVault(t), 1
+	return fixture.Provider{
+		Location: p.Location(), Down: fixture.Toggle(p.Stop, p.Start), Slow: fixture.Toggle(p.Pause, p.Resume), Wrong: p.WrongKey,
+		Rotate: func() func() {
+			p.Rotate()
+			version++
+			return func() { p.MinDecryptionVersion(version) }
+		},
+	}
+}
+
+func TestVaultOutagesLoseNoData(t *testing.T) {
+	if os.Getenv("HOLDFAST_VAULT") == "" {
+		t.Skip("make test-vault")
+	}
+	fixture.SurvivesOutages(t, transitProvider(t))
+}
