@@ -2,10 +2,8 @@
 // programs get the policies in docs/security/consul-acl-policies.md. Each program must work with
 // its policy, and must fail if any one rule is removed.
 //
-// `make test-consul-clients` runs the tests. HOLDFAST_BIN can also name a binary of Consul, to check
-// the tests themselves.
+// HOLDFAST_BIN can also name a binary of Consul, to check TestPolicies itself.
 //
-// `make test-recipes` runs the programs of docs/start/recipes.md against `holdfast server`.
-//
-// `make test-consul-migration` runs the commands of docs/guides/migrating-from-consul.md.
+// TestRecipes runs the programs of docs/start/recipes.md against `holdfast server`, and
+// TestConsulMigration runs the commands of docs/guides/migrating-from-consul.md.
 package clients

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 const (
@@ -29,11 +31,10 @@ type migration struct {
 	autoEncrypt bool                // also selects a management token in the configuration
 }
 
-// TestConsulMigration is `make test-consul-migration`.
+// TestConsulMigration migrates five agents of Consul 1.7.3, and rolls back. Consul is in PATH, or at
+// the path in CONSUL_BIN.
 func TestConsulMigration(t *testing.T) {
-	if os.Getenv("HOLDFAST_MIGRATE_FROM") == "" {
-		t.Skip("`make test-consul-migration` runs it")
-	}
+	needsRealPrograms(t)
 	for name, autoEncrypt := range map[string]bool{"certificate files": false, "auto_encrypt": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -72,7 +73,8 @@ func newMigration(t *testing.T, autoEncrypt bool) *migration {
 	c.CA, c.GossipKey = nil, configuredKey // the certificates come from `consul tls`
 	m := &migration{site: &site{Cluster: c, t: t}, autoEncrypt: autoEncrypt}
 	m.hosts = append(slices.Clone(c.Members), c.NewAgent("client1"), c.NewAgent("client2"))
-	check(t, os.Symlink(clustertest.Link(t, os.Getenv("HOLDFAST_MIGRATE_FROM"), "consul"), c.Path("consul")))
+	consul := fixture.Program(t, cmp.Or(os.Getenv("CONSUL_BIN"), "consul"))
+	check(t, os.Symlink(clustertest.Link(t, consul, "consul"), c.Path("consul")))
 	check(t, os.Symlink(clustertest.Binary(t), c.Path("holdfast")))
 	t.Log(m.run(c.Admin, "consul version"))
 	m.run(c.Admin, "consul tls ca create; for role in server server server client client; do consul tls cert create -$role; done")

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 const page = "../../docs/security/consul-acl-policies.md"
@@ -58,11 +60,10 @@ func TestEveryRuleHasASymptom(t *testing.T) {
 	}
 }
 
-// TestPolicies is `make test-consul-clients`.
+// TestPolicies runs each program with its policy, and without each of its rules.
 func TestPolicies(t *testing.T) {
-	if os.Getenv("HOLDFAST_CLIENTS") == "" {
-		t.Skip("`make test-consul-clients` runs it")
-	}
+	needsRealPrograms(t)
+	fixture.Require(t, "consul-template", "patroni", "tofu")
 	for _, p := range programs {
 		rules := documentedRules(t, p)
 		attempt := func(t *testing.T, rules []string) error {

@@ -7,10 +7,20 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
+
+// needsRealPrograms keeps a test out of CI, which has none of the programs.
+func needsRealPrograms(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("`make verify LANE=programs` runs this test")
+	}
+	t.Parallel()
+}
 
 // renderTemplate lets consul-template render a file, and follow changes to a key and a service.
 func renderTemplate(s *site, token string) error {

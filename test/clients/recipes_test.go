@@ -22,7 +22,9 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 const recipesPage = "../../docs/start/recipes.md"
@@ -130,20 +132,24 @@ func TestNoRecipeReachesIntoAnotherPrefix(t *testing.T) {
 	}
 }
 
-// TestRecipes is `make test-recipes`. Each recipe runs in a network namespace that has only a
-// loopback interface, so programs can use their default ports, and reach nothing else.
+// gateRecipes are the recipes that the gate runs, half for each API.
+var gateRecipes = []string{"kube-apiserver", "Patroni", "CoreDNS", "etcdctl", "Prometheus", "consul-template", "Vault", "HAProxy"}
+
+// TestRecipes runs each program through a failover and a renewal. Each recipe runs in a network
+// namespace that has only a loopback interface, so programs can use their default ports, and reach
+// nothing else.
 func TestRecipes(t *testing.T) {
-	if os.Getenv("HOLDFAST_RECIPES") == "" {
-		t.Skip("`make test-recipes` runs it")
-	}
-	for name, r := range documentedRecipes(t) {
+	needsRealPrograms(t)
+	fixture.RequireRoot(t)
+	recipes := documentedRecipes(t)
+	for _, name := range sample.Pick(gateRecipes, slices.Sorted(maps.Keys(recipes))) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testkit.Needs(t, strings.Fields(runners[name].needs)...)
+			fixture.Require(t, strings.Fields(runners[name].needs)...)
 			if !clustertest.InNamespaces(t) {
 				return
 			}
-			tr := newTrial(t, r)
+			tr := newTrial(t, recipes[name])
 			work := runners[name].start(tr)
 			work("started")
 			tr.killLeader()

@@ -10,8 +10,8 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestSmallVolumeThatIsReadOnlyStopsStartup starts a member on a read-only file system, and makes the file system of a running member read-only.
-func TestSmallVolumeThatIsReadOnlyStopsStartup(t *testing.T) {
+// TestReadOnlyVolumeStopsStartup starts a member on a read-only file system, and makes the file system of a running member read-only.
+func TestReadOnlyVolumeStopsStartup(t *testing.T) {
 	t.Parallel()
 	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	remount := fixture.SmallDisk(t, c, 200)

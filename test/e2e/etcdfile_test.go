@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -43,10 +44,7 @@ func startRestored(t *testing.T, file string) *fixture.TestCluster {
 // TestEtcdRestoresExportedSnapshot moves a store into the real etcd, with etcd's own tools, and looks for differences.
 func TestEtcdRestoresExportedSnapshot(t *testing.T) {
 	t.Parallel()
-	keys := 30_000
-	if testing.Short() {
-		keys = 1_500
-	}
+	keys := sample.Pick(1_500, 30_000)
 	from := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	from.CA = nil
 	from.Start()

@@ -41,7 +41,7 @@ func webProxy(s *fixture.TestCluster) fixture.HostProgram {
 	}
 }
 
-// TestHostProgramsFollowClusterChanges is TestRealHostsFollowClusterChanges with one member, and without other programs.
+// TestHostProgramsFollowClusterChanges is TestAPIServerAndDockerFollowClusterChanges with one member, and without other programs.
 func TestHostProgramsFollowClusterChanges(t *testing.T) {
 	t.Parallel()
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))

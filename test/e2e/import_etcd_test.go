@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -63,10 +64,7 @@ func (r *reflector) run(ctx context.Context, cl *clientv3.Client, from int64) {
 // Holdfast answers in its place as it did, and those who watch go on.
 func TestEtcdImportPreservesDataAndWatches(t *testing.T) {
 	t.Parallel()
-	n := 200_000
-	if testing.Short() {
-		n = 3000
-	}
+	n := sample.Pick(3000, 200_000)
 	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	startEtcd(c)
 	cl := c.Dial()

@@ -3,28 +3,28 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestTortureKillsDuringStartupLoseNoWrite kills a member again and again before it is ready, and once it has just begun to serve.
-func TestTortureKillsDuringStartupLoseNoWrite(t *testing.T) {
+// TestKillsDuringStartupLoseNoWrite kills a member again and again before it is ready, and once it has just begun to serve.
+func TestKillsDuringStartupLoseNoWrite(t *testing.T) {
 	t.Parallel()
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "300", "--snapshot-catchup-entries", "100")))
-	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 4))
-	for range fixture.Rounds(2, 8) {
+	rng := fixture.Random(t)
+	for range sample.Pick(2, 8) {
 		l := fixture.StartLoad(c, fmt.Sprintf("p%d", rng.Uint64()), 4, 300)
 		l.More(500)
 		l.Cancel()
 		l.Done.Wait()
 		c.Members[0].Kill()
-		for range fixture.Rounds(10, 30) {
+		for range sample.Pick(10, 30) {
 			c.Members[0].Launch()
 			fixture.Wait(context.Background(), time.Duration(rng.IntN(120))*time.Millisecond)
 			c.Members[0].Kill()
@@ -37,14 +37,14 @@ func TestTortureKillsDuringStartupLoseNoWrite(t *testing.T) {
 	}
 }
 
-// TestTortureKillsDuringCompactionLoseNoWrite kills while the history is compacted and the tables are rewritten.
-func TestTortureKillsDuringCompactionLoseNoWrite(t *testing.T) {
+// TestKillsDuringCompactionLoseNoWrite kills while the history is compacted and the tables are rewritten.
+func TestKillsDuringCompactionLoseNoWrite(t *testing.T) {
 	t.Parallel()
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "300", "--snapshot-catchup-entries", "100")))
-	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 5))
+	rng := fixture.Random(t)
 	l := fixture.StartLoad(c, "load", 4, 2000)
 	compactions := 0
-	for range fixture.Rounds(4, 40) {
+	for range sample.Pick(4, 40) {
 		l.More(300)
 		ctx, cancel := context.WithCancel(context.Background())
 		var busy sync.WaitGroup

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -25,12 +26,12 @@ func sender(c *fixture.TestCluster, member int) *clientv3.Client {
 	return c.Connect(config)
 }
 
-// TestEtcdRequestsUpToTheLimitReachAllMembers checks that requests up to --max-request-bytes reach every member, even if the others have other limits, and that larger ones
+// TestRequestsUpToTheLimitReachAllMembers checks that requests up to --max-request-bytes reach every member, even if the others have other limits, and that larger ones
 // are refused with etcd's error while other writes continue.
-func TestEtcdRequestsUpToTheLimitReachAllMembers(t *testing.T) {
+func TestRequestsUpToTheLimitReachAllMembers(t *testing.T) {
 	// The request timeout grows with the election timeout, and must suffice on a busy machine.
 	large, election := 100<<20, "15000"
-	if testing.Short() {
+	if !sample.Full() {
 		t.Parallel()
 		large, election = 10<<20, "5000"
 	}

@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -27,14 +27,10 @@ func revokeOnce(s *fixture.TestCluster, a *fixture.Revoker, run, connections int
 }
 
 // TestRevocationClosesLiveConnections: live connections of a revoked certificate are closed on every member, regardless of their protocol. Those of other certificates
-// stay open. With HOLDFAST_REVOCATION=1 there are 200 connections, 20 rounds, and a limit of one second.
+// stay open. The limit of one second fails the test only without -short, because CI runs it beside other tests.
 func TestRevocationClosesLiveConnections(t *testing.T) {
 	t.Parallel()
-	runs, count := 1, 25
-	measure := os.Getenv("HOLDFAST_REVOCATION") != ""
-	if measure {
-		runs, count = 20, 200
-	}
+	runs, count := sample.Pick(1, 20), sample.Pick(25, 200)
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP)))
 	bystander, _ := s.Issue("admin", "bystander")
 	others := s.OpenConnections(25, bystander)
@@ -63,7 +59,7 @@ func TestRevocationClosesLiveConnections(t *testing.T) {
 	t.Logf("%d connections over %d members, %d runs: the last was cut after p50 %v, max %v; the call was answered after p50 %v, max %v",
 		count, len(s.Members), runs, lasts[len(lasts)/2], lasts[len(lasts)-1], answers[len(answers)/2], answers[len(answers)-1])
 	record.Target(t, "revocation-time", slices.Max(lasts) <= time.Second, "In %d revocations, %d client connections were closed within %s.", runs, count, fixture.Rounded(slices.Max(lasts)))
-	if worst := lasts[len(lasts)-1]; measure && worst > time.Second {
+	if worst := lasts[len(lasts)-1]; !testing.Short() && worst > time.Second {
 		t.Errorf("the last connection was closed after %v, want at most 1s", worst)
 	}
 }

@@ -20,9 +20,9 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestScorecardFailoverLosesNoWrite covers scenario 35 of the scorecard: a standby that is killed on the way takes over under load. Nothing that was acknowledged is lost, revisions and
+// TestFailoverLosesNoWrite: a standby that is killed on the way takes over under load. Nothing that was acknowledged is lost, revisions and
 // leases go on, a watch goes on where it was, and the former cluster accepts nothing.
-func TestScorecardFailoverLosesNoWrite(t *testing.T) {
+func TestFailoverLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	var pauses []float64
 	for i := range sample.Pick(1, 20) {

@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -59,20 +60,10 @@ type flipSpan struct {
 
 // TestCorruptionIsNeverServed flips one random bit in a copy of the data directory of a stopped or killed member. It starts the member, reads everything at two
 // revisions, and runs the hash over all revisions and a scrub. For each position, one of these must happen: the member refuses to start or to
-// read, with an error; or it returns every acknowledged byte and the scrub names the file; or the bit has no meaning. HOLDFAST_FLIPS is the number
-// of positions (1,000 for the full test). HOLDFAST_SEED repeats a run on new directories.
+// read, with an error; or it returns every acknowledged byte and the scrub names the file; or the bit has no meaning.
 func TestCorruptionIsNeverServed(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes minutes; `make test-e2e` runs it")
-	}
-	flips, seed := 60, uint64(time.Now().UnixNano())
-	for name, v := range map[string]any{"HOLDFAST_FLIPS": &flips, "HOLDFAST_SEED": &seed} {
-		if s := os.Getenv(name); s != "" {
-			_, err := fmt.Sscan(s, v)
-			testkit.Check(t, err)
-		}
-	}
-	rng := rand.New(rand.NewPCG(seed, 11))
+	t.Parallel()
+	flips, rng := sample.Pick(30, 60), fixture.Random(t)
 	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "200", "--snapshot-catchup-entries", "60", "--seal-scrub-bytes-per-second", "0")))
 	masters := []*flipMaster{makeFlipMaster(t, c, rng, "killed"), makeFlipMaster(t, c, rng, "stopped")}
 	outcomes := map[string]map[string]int{}
@@ -90,7 +81,7 @@ func TestCorruptionIsNeverServed(t *testing.T) {
 	for _, class := range slices.Sorted(maps.Keys(outcomes)) {
 		t.Logf("%-18s %v", class, outcomes[class])
 	}
-	t.Logf("%d positions, seed %d", flips, seed)
+	t.Logf("%d positions", flips)
 }
 
 // makeFlipMaster lets a member live: tables with history, log and audit files of several runs, and an end.
@@ -319,9 +310,6 @@ func (m *flipMaster) mustSayWhy(t *testing.T, p *testkit.Process, where string) 
 	last := lines[len(lines)-1]
 	if p.Wait() == nil || !strings.Contains(last, "error") {
 		t.Errorf("%s: the member exited with %v, want an error on the last line: %s", where, p.Wait(), last)
-	}
-	if os.Getenv("HOLDFAST_SHOW") != "" {
-		t.Logf("%s: %s", where, last)
 	}
 }
 

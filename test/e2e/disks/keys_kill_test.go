@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -24,16 +25,17 @@ type keyChange struct {
 	move   bool // the new KEK is in a provider
 }
 
-// TestKeysKilledRotationFinishes kills a member under load before each file operation of a rotation. The other
+// TestKilledRotationFinishes kills a member under load before the file operations of a rotation. The other
 // members are then killed too, and all start together. The rotation has to finish by itself, unless
 // its command has failed.
-func TestKeysKilledRotationFinishes(t *testing.T) {
-	longKeysTest(t)
+func TestKilledRotationFinishes(t *testing.T) {
+	t.Parallel()
 	for _, change := range []keyChange{
 		{name: "data"}, {name: "kek", kek: true}, {name: "secret", kek: true, secret: true}, {name: "provider", kek: true, move: true},
 	} {
 		t.Run(change.name, func(t *testing.T) {
-			killInLanes(t, 1, func(t *testing.T) func(int) string {
+			t.Parallel()
+			killInLanes(t, sample.Pick(61, 1), func(t *testing.T) func(int) string {
 				// Every restart adds files, and so steps. Each step therefore gets a new cluster.
 				return func(n int) (before string) {
 					t.Run(fmt.Sprint("step", n), func(t *testing.T) { before = newRotating(t, change).killAt(n) })
@@ -192,13 +194,4 @@ func (r *rotating) killAt(n int) (before string) {
 		r.finish(i, stolen)
 	}
 	return ""
-}
-
-// longKeysTest skips a test unless `make test-keys` runs it.
-func longKeysTest(t *testing.T) {
-	t.Helper()
-	if os.Getenv("HOLDFAST_KEYS") == "" {
-		t.Skip("make test-keys")
-	}
-	t.Parallel()
 }

@@ -20,7 +20,7 @@ import (
 )
 
 func TestKeysCannotMoveToVaultStoredInCluster(t *testing.T) {
-	longKeysTest(t)
+	t.Parallel()
 	vault := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"storage_type": "etcd"}`) }))
 	t.Cleanup(vault.Close)
 	l, move := fixture.NewLoadedCluster(fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))), []string{"seal", "rotate", "--to", "transit:" + vault.URL + "/transit/k"}
@@ -50,6 +50,7 @@ func kmsProvider(t *testing.T) fixture.Provider {
 }
 
 func tpmProvider(t *testing.T) fixture.Provider {
+	fixture.Require(t, "swtpm")
 	p := providertest.StartTPM(t)
 	return fixture.Provider{Location: p.Location(), Down: fixture.Toggle(p.Stop, p.Start), Slow: fixture.Toggle(p.Pause, p.Resume), Wrong: p.WrongKey}
 }
@@ -99,10 +100,10 @@ func servePlugin(s *fixture.TestCluster, socket string) *testkit.Process {
 	return p
 }
 
-// TestKeysProvidersFailWithoutDataLoss moves three members under load to each provider. It then tries a copy of a
+// TestKeyProvidersFailWithoutDataLoss moves three members under load to each provider. It then tries a copy of a
 // host, and gives the provider each kind of outage.
-func TestKeysProvidersFailWithoutDataLoss(t *testing.T) {
-	longKeysTest(t)
+func TestKeyProvidersFailWithoutDataLoss(t *testing.T) {
+	t.Parallel()
 	for name, begin := range map[string]func(*testing.T) fixture.Provider{
 		"kms": kmsProvider, "holdfast": holdfastProvider, "tpm": tpmProvider,
 	} {
@@ -113,10 +114,10 @@ func TestKeysProvidersFailWithoutDataLoss(t *testing.T) {
 	}
 }
 
-// TestKeysOwnProviderIsRefused checks that a cluster cannot keep its KEKs in itself, directly or through
+// TestClusterCannotBeItsOwnKeyProvider checks that a cluster cannot keep its KEKs in itself, directly or through
 // another cluster. It could never start again after all its members had stopped.
-func TestKeysOwnProviderIsRefused(t *testing.T) {
-	longKeysTest(t)
+func TestClusterCannotBeItsOwnKeyProvider(t *testing.T) {
+	t.Parallel()
 	first, second := fixture.NewLoadedCluster(fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))), fixture.NewLoadedCluster(fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)))
 	ofFirst, ofSecond := fixture.SocketPath(t), fixture.SocketPath(t)
 	servePlugin(first.TestCluster, ofFirst)

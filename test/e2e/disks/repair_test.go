@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -29,19 +30,10 @@ const (
 
 // TestCorruptionIsRepairedFromPeers flips one random bit in a file of the state of one of three members, which runs or does not, and lets the member help
 // itself. One in three is killed at a random moment of the repair and started again. In the end the damaged file is gone, and the member
-// serves every acknowledged byte. HOLDFAST_FLIPS sets the number of positions, HOLDFAST_SEED repeats a run on new directories.
+// serves every acknowledged byte.
 func TestCorruptionIsRepairedFromPeers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a minute; `make test-e2e` runs it")
-	}
-	flips, seed := 12, uint64(time.Now().UnixNano())
-	for name, v := range map[string]any{"HOLDFAST_FLIPS": &flips, "HOLDFAST_SEED": &seed} {
-		if s := os.Getenv(name); s != "" {
-			_, err := fmt.Sscan(s, v)
-			testkit.Check(t, err)
-		}
-	}
-	rng := rand.New(rand.NewPCG(seed, 12))
+	t.Parallel()
+	flips, rng := sample.Pick(6, 12), fixture.Random(t)
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 3, clustertest.Flags("--seal-scrub-bytes-per-second", "1000000000")))
 	want := map[string]string{}
 	cl := c.Dial()
@@ -58,7 +50,7 @@ func TestCorruptionIsRepairedFromPeers(t *testing.T) {
 		}
 		outcomes[flipAndRepair(c, i%3, i/3%2 == 0, rng, want)]++
 	}
-	t.Logf("%d positions, seed %d: %v", flips, seed, outcomes)
+	t.Logf("%d positions: %v", flips, outcomes)
 }
 
 // flipAndRepair damages member i and waits until that is over.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -19,15 +20,13 @@ import (
 // start serves the snapshot, and the previous data is kept.
 func TestKilledRestoreInPlaceResumes(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("minutes; `make test-steps` runs it")
-	}
 	c, k := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1)), newKiller(t)
 	fixture.Fill(t, c.Dial(), 200)
 	want, revision := fixture.Dump(t, c.Dial())
 	file := c.Path("etcd.db")
 	c.MustCtl("snapshot", "save", file)
-	for n, rounds := firstStep(t), 1; ; n, rounds = n+stride(t, 5), rounds+1 {
+	steps := sampleSteps(t, sample.Pick(25, 5))
+	for n, rounds := steps.first, 1; ; n, rounds = n+steps.stride, rounds+1 {
 		c.PutAt(0, "later")
 		testkit.Check(t, c.Members[0].Stop())
 		c.PlaceSnapshot(0, file)
@@ -38,11 +37,12 @@ func TestKilledRestoreInPlaceResumes(t *testing.T) {
 		c.Members[0].Start()
 		aside, _ := filepath.Glob(filepath.Join(c.Members[0].DataDir, "replaced-*", "CURRENT"))
 		retired, _ := filepath.Glob(filepath.Join(c.Members[0].DataDir, "member.imported-*"))
-		if err := has(c, t, want, revision); err != nil || len(aside) != rounds || len(retired) != rounds {
+		if err := checkImported(t, c, want, revision); err != nil || len(aside) != rounds || len(retired) != rounds {
 			t.Fatalf("killed at step %d: %v; %d directories set aside and %d renamed in %d rounds\n%s", n, err, len(aside), len(retired), rounds, p.Log.Tail())
 		}
 		if finished {
-			t.Logf("killed before %d steps of %d", rounds-1, n)
+			requireKills(t, rounds-1)
+			t.Logf("killed before %d steps", rounds-1)
 			return
 		}
 	}
@@ -61,9 +61,6 @@ func backedUp(t *testing.T) (s *fixture.TestCluster, code string) {
 // TestKilledRestoreCanBeRepeated kills `holdfast restore` at its steps.
 func TestKilledRestoreCanBeRepeated(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("minutes; `make test-steps` runs it")
-	}
 	s, code := backedUp(t)
 	want := s.Must("ctl", "get", "--prefix", "/registry/")
 	s.Must("backup", s.Path("all.backup"))
@@ -80,16 +77,13 @@ func TestKilledRestoreCanBeRepeated(t *testing.T) {
 			return nil
 		},
 	}
-	f.killEach(t, 16)
+	f.killEach(t, sample.Pick(32, 16))
 }
 
 // TestKilledBackupLeavesNoPartialFile kills `holdfast backup create` at its steps, and cuts the connection over which it gets the data: what has the name of a backup
 // is whole.
 func TestKilledBackupLeavesNoPartialFile(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("a minute; `make test-steps` runs it")
-	}
 	s, code := backedUp(t)
 	k := newKiller(t)
 	place := s.Path("backups")
@@ -161,9 +155,6 @@ func cutAfter(t *testing.T, port int, bytes int64) string {
 // can be restored.
 func TestKilledScheduleResumesBackups(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("minutes; `make test-steps` runs it")
-	}
 	s, code := backedUp(t)
 	k := newKiller(t)
 	testkit.Check(t, s.Members[0].Stop())
@@ -172,7 +163,8 @@ func TestKilledScheduleResumesBackups(t *testing.T) {
 		return s.Admin.Process
 	}
 	p, steps := run(), []string{}
-	for n := 1; n < 24; n += stride(t, 3) { // then the first backup is there
+	selected := sampleSteps(t, sample.Pick(8, 3))
+	for n := selected.first; n < 24; n += selected.stride { // then the first backup is there
 		place := s.Path(fmt.Sprint("backups", n))
 		k.at(t, n)
 		s.Run("backup", "schedule", place, "--log-every", "1s") // it may be killed before it answers

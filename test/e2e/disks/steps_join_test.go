@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -22,10 +23,7 @@ import (
 // was, and joins by the same token, or a member of the other cluster.
 func TestKilledJoinCanBeRepeated(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("minutes; `make test-steps` runs it")
-	}
-	steps := killInLanes(t, 20, func(t *testing.T) func(int) string {
+	steps := killInLanes(t, sample.Pick(100, 20), func(t *testing.T) func(int) string {
 		s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 		s.Must("ctl", "put", "k", "v")
 		j := &joining{TestCluster: s, client: s.Dial(0), kill: newKiller(t)}

@@ -5,19 +5,27 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // lanes is how many clusters share the steps of one test at most. Each of them mostly waits, for instance until a member has been silent for so
 // long that it counts as lost. The flag -parallel says how many there are at the same time.
 const lanes = 16
 
-// killInLanes kills a program before one of its steps after the other. newLane makes a cluster. kill has the program end before its nth step,
+// killInLanes kills a program before every stride-th step. newLane makes a cluster. kill has the program end before its nth step,
 // looks whether all is well afterwards, and returns what the step was; empty: the program has fewer steps.
-func killInLanes(t *testing.T, most int, newLane func(t *testing.T) (kill func(n int) (before string))) *sharedSteps {
+func killInLanes(t *testing.T, stride int, newLane func(t *testing.T) (kill func(n int) (before string))) *sharedSteps {
 	t.Helper()
-	s := &sharedSteps{next: firstStep(t), stride: stride(t, most)}
-	t.Cleanup(func() { t.Logf("killed before %d steps", s.kills) })
-	for i := range lanes {
+	steps := sampleSteps(t, stride)
+	s := &sharedSteps{next: steps.first, stride: steps.stride}
+	t.Cleanup(func() {
+		requireKills(t, s.kills)
+		t.Logf("killed before %d steps", s.kills)
+	})
+
+	// Each lane takes one step beyond the last, which would outweigh the few steps of the gate.
+	for i := range sample.Pick(1, lanes) {
 		t.Run(fmt.Sprint("lane", i), func(t *testing.T) {
 			t.Parallel()
 			var kill func(int) string

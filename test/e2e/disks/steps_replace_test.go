@@ -14,35 +14,33 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // victim is a member that is killed during a replacement.
 type victim struct {
-	name   string
-	member func(leader int) int
-	stride int // unless each step is killed
+	name                   string
+	member                 func(leader int) int
+	gateStride, fullStride int
 }
 
 var victims = []victim{
-	{"new-member", func(int) int { return 2 }, 40},
-	{"leader", func(leader int) int { return leader }, 12},
-	{"other-follower", func(leader int) int { return 1 - leader }, 12},
+	{"new-member", func(int) int { return 2 }, 160, 40},
+	{"leader", func(leader int) int { return leader }, 24, 12},
+	{"other-follower", func(leader int) int { return 1 - leader }, 24, 12},
 }
 
 // TestKilledReplacementCompletes has a member with an empty disk take the place of the one that it was, and kills a member at its steps meanwhile: the
 // new one, the leader, or the other follower. Started again, it goes on, and the cluster is whole in the end.
 func TestKilledReplacementCompletes(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("minutes; `make test-steps` runs it")
-	}
 	for _, mode := range []clustertest.Mode{clustertest.Server, clustertest.Etcd} {
 		for _, v := range victims {
 			t.Run(string(mode)+"/"+v.name, func(t *testing.T) {
 				t.Parallel()
-				killInLanes(t, v.stride, func(t *testing.T) func(int) string {
+				killInLanes(t, sample.Pick(v.gateStride, v.fullStride), func(t *testing.T) func(int) string {
 					r := newReplacing(t, mode)
 					return func(n int) string { return r.replace(v, n) }
 				})

@@ -15,28 +15,39 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// stride is how many steps lie between two kills; HOLDFAST_STEPS=1 kills at each.
-func stride(t *testing.T, most int) int { return number(t, "HOLDFAST_STEPS", most) }
+// stepSample selects the steps before which a program is killed.
+type stepSample struct{ first, stride int }
 
-// firstStep is the first one that is killed. HOLDFAST_FIRST_STEP goes on where an earlier run ended, or has a step once more.
-func firstStep(t *testing.T) int { return number(t, "HOLDFAST_FIRST_STEP", 1) }
-
-// number reads a variable of the environment.
-func number(t *testing.T, variable string, unset int) int {
+// sampleSteps selects every stride-th step, and the seed selects the first. To examine a failure,
+// HOLDFAST_STEP selects a single step.
+func sampleSteps(t *testing.T, stride int) stepSample {
 	t.Helper()
-	text := os.Getenv(variable)
+	text := os.Getenv("HOLDFAST_STEP")
 	if text == "" {
-		return unset
+		return stepSample{first: 1 + fixture.Random(t).IntN(stride), stride: stride}
 	}
+
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 {
-		t.Fatalf("%s is %q, not a number above 0", variable, text)
+		t.Fatalf("HOLDFAST_STEP is %q, want a number above 0", text)
 	}
-	return n
+	return stepSample{first: n, stride: neverReached}
+}
+
+// neverReached is more steps than any program has.
+const neverReached = 1_000_000
+
+// requireKills fails a test whose sample began after the last step.
+func requireKills(t *testing.T, kills int) {
+	t.Helper()
+	if kills == 0 && !t.Failed() {
+		t.Error("the program ended before the first selected step, want at least one kill")
+	}
 }
 
 // killer is the file that tells a laboratory build at which step to kill itself. Each change to a
@@ -104,12 +115,13 @@ type filling struct {
 	want func(t *testing.T) error // looks whether the running member has everything
 }
 
-// killEach kills the command before each of its steps. Afterwards nothing is there yet, or the member refuses to start, and in both cases the
+// killEach kills the command before a sample of its steps. Afterwards nothing is there yet, or the member refuses to start, and in both cases the
 // command can be run again; or everything is there.
-func (f *filling) killEach(t *testing.T, most int) {
+func (f *filling) killEach(t *testing.T, stride int) {
 	t.Helper()
 	k, kills, refused := newKiller(t), 0, 0
-	for n := firstStep(t); ; n += stride(t, most) {
+	steps := sampleSteps(t, stride)
+	for n := steps.first; ; n += steps.stride {
 		dir := filepath.Join(testkit.TempDir(t), "data")
 		f.host.DataDir = dir
 		killed := k.command(t, n, f.host, f.fill(dir)...)
@@ -126,7 +138,7 @@ func (f *filling) killEach(t *testing.T, most int) {
 			p.Kill()
 		}
 		if !whole {
-			if again := k.command(t, 1_000_000, f.host, f.fill(dir)...); again != "" {
+			if again := k.command(t, neverReached, f.host, f.fill(dir)...); again != "" {
 				t.Errorf("killed again: %s", again)
 			}
 		}
@@ -136,7 +148,8 @@ func (f *filling) killEach(t *testing.T, most int) {
 		}
 		testkit.Check(t, errors.Join(f.host.Stop(), os.RemoveAll(dir)))
 		if killed == "" {
-			t.Logf("killed before %d steps of %d; a part was there %d times, and refused", kills, n-1, refused)
+			requireKills(t, kills)
+			t.Logf("killed before %d steps; a part was there %d times, and refused", kills, refused)
 			record.Figure(t, "interrupted-operation", "%s recovered from %d crashes.", f.name, kills)
 			return
 		}
@@ -158,9 +171,6 @@ func (f *filling) empty(t *testing.T, dir string) bool {
 // TestKilledImportCanBeRepeated kills `holdfast import etcd` at its steps.
 func TestKilledImportCanBeRepeated(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("minutes; `make test-steps` runs it")
-	}
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1))
 	fixture.Fill(t, c.Dial(), 3000)
 	want, revision := fixture.Dump(t, c.Dial())
@@ -170,12 +180,12 @@ func TestKilledImportCanBeRepeated(t *testing.T) {
 	f := &filling{
 		name: "An import", host: c.Admin,
 		fill: func(dir string) []string { return c.ImportArgs(dir, file) },
-		want: func(t *testing.T) error { return has(c, t, want, revision) },
+		want: func(t *testing.T) error { return checkImported(t, c, want, revision) },
 	}
-	f.killEach(t, 9)
+	f.killEach(t, sample.Pick(27, 9))
 }
 
-func has(c *fixture.TestCluster, t *testing.T, want []string, revision int64) error {
+func checkImported(t *testing.T, c *fixture.TestCluster, want []string, revision int64) error {
 	t.Helper()
 	cl := c.Dial()
 	defer cl.Close()

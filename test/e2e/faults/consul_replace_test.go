@@ -11,16 +11,14 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestConsulServersAreReplacedWithoutLosingWrites replaces each of three servers three times, with the default Autopilot
+// TestConsulServersAreReplacedWithoutLosingWrites replaces each of three servers, three times at full size, with the default Autopilot
 // configuration and without any command, while a client agent writes.
 func TestConsulServersAreReplacedWithoutLosingWrites(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes minutes: make test-consul-servers")
-	}
 	t.Parallel()
 	steps := []struct {
 		newFirst, leaves, leads, sameName, sameAddress bool
@@ -29,6 +27,8 @@ func TestConsulServersAreReplacedWithoutLosingWrites(t *testing.T) {
 		{newFirst: true, leaves: true, leads: true}, {sameName: true}, {sameAddress: true, leads: true},
 		{sameName: true, sameAddress: true}, {leaves: true}, {newFirst: true, leads: true},
 	}
+	steps = sample.Pick(steps[3:6], steps)
+
 	c := clustertest.New(t, clustertest.Consul, 0)
 	c.GossipKey = ""
 	client := c.NewAgent("client")

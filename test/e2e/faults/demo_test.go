@@ -18,9 +18,6 @@ import (
 // TestDemoRestartsKilledMemberAndCleansUp: a member of the demo is killed and comes back, while writes go on. Nothing is left at the end.
 func TestDemoRestartsKilledMemberAndCleansUp(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes half a minute")
-	}
 	host := clustertest.New(t, clustertest.Server, 0).NewHost("demo")
 	tmp := host.Path("home")
 	host.Env = []string{"TMPDIR=" + tmp}

@@ -22,9 +22,6 @@ type initialized struct {
 }
 
 func startInitialized(t *testing.T) *initialized {
-	if testing.Short() {
-		t.Skip("forms several clusters; `make test-e2e` runs it")
-	}
 	t.Parallel()
 	c := &initialized{Cluster: clustertest.New(t, clustertest.Server, 3, clustertest.Flags("--config", "files/holdfast.yaml")), t: t}
 	args := []string{"init", "--out", "files", "--backup-to", c.Path("backups"), "-o", "json"}

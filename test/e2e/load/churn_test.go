@@ -4,16 +4,15 @@ import (
 	cryptorand "crypto/rand"
 	"io/fs"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -38,24 +37,21 @@ type diskSample struct {
 }
 
 // TestChurnLevelsOff overwrites large values for long enough that compactions reach their limit of
-// blob files per table, and copy the values.
+// blob files per table, and copy the values. The gate's sample ends before that, so it checks only
+// the disk usage.
 func TestChurnLevelsOff(t *testing.T) {
-	gib, err := strconv.ParseInt(os.Getenv("HOLDFAST_CHURN"), 10, 64)
-	if err != nil {
-		t.Skip("a long test; `make test-churn` runs it")
-	}
-
-	random := rand.New(rand.NewPCG(1, 2))
+	total := sample.Pick[int64](256<<20, 12<<30)
+	random := fixture.Random(t)
 	skewed := rand.NewZipf(random, 1.2, 8, churnKeys-1)
-	t.Run("uniform", func(t *testing.T) { churn(t, gib<<30, func() int { return random.IntN(churnKeys) }) })
+	t.Run("uniform", func(t *testing.T) { churn(t, total, func() int { return random.IntN(churnKeys) }) })
 	// Values that outlive their neighbors keep old blob files alive.
-	t.Run("skewed", func(t *testing.T) { churn(t, gib<<30, func() int { return int(skewed.Uint64()) }) })
+	t.Run("skewed", func(t *testing.T) { churn(t, total, func() int { return int(skewed.Uint64()) }) })
 }
 
 func churn(t *testing.T, total int64, pick func() int) {
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	ctx, client := t.Context(), c.Dial()
-	random := rand.New(rand.NewPCG(3, 4))
+	random := rand.New(rand.NewPCG(uint64(sample.Seed()), 4))
 
 	var written, revision int64
 	put := func(keys []int) {

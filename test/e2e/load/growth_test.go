@@ -3,9 +3,9 @@ package load
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,14 +13,14 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 const (
-	growthRequests = 100_000 // of each kind, at each size
-	growthHot      = 10_000  // keys that are in use, of those that there are
-	growthPayload  = 32 + 256
+	growthHot     = 10_000 // keys that are in use, of those that there are
+	growthPayload = 32 + 256
 )
 
 // grown is what a member with a number of keys costs.
@@ -33,19 +33,10 @@ type grown struct {
 	page                       float64
 }
 
-// growthKeys returns the largest number of keys to try.
-func growthKeys(t *testing.T) int {
-	most, err := strconv.Atoi(os.Getenv("HOLDFAST_GROWTH"))
-	if err != nil {
-		t.Skip("a measurement; `make test-growth` runs it")
-	}
-	return most
-}
-
-// TestGrowthReportsCostByNumberOfKeys measures what should not grow with the number of keys, from 10,000 keys on.
-func TestGrowthReportsCostByNumberOfKeys(t *testing.T) {
+// TestCostByNumberOfKeysIsReported measures what should not grow with the number of keys, from 10,000 keys on.
+func TestCostByNumberOfKeysIsReported(t *testing.T) {
 	var all []grown
-	for keys, most := growthHot, growthKeys(t); keys <= most; keys *= 10 {
+	for keys, most := growthHot, sample.Pick(100_000, 10_000_000); keys <= most; keys *= 10 {
 		if !t.Run(strconv.Itoa(keys), func(t *testing.T) { all = append(all, grow(t, keys)) }) {
 			return
 		}
@@ -78,9 +69,13 @@ func grow(t *testing.T, keys int) grown {
 		awaitIdle(t, c.Members[0].Process)
 		return float64((fixture.CPUTime(t, c.Members[0].Process) - before).Microseconds()) / float64(n)
 	}
+	// Clients run concurrently, so each request has its own source.
+	seed := fixture.Random(t).Uint64()
+	var draws atomic.Uint64
+	draw := func(n int) int { return rand.New(rand.NewPCG(seed, draws.Add(1))).IntN(n) }
 	read := func(among int) func() error {
 		return func() error {
-			r, err := cl.Get(ctx, scattered(rand.IntN(among)))
+			r, err := cl.Get(ctx, scattered(draw(among)))
 			if err == nil && len(r.Kvs) != 1 {
 				err = fmt.Errorf("got %v, want one key", r)
 			}
@@ -88,17 +83,18 @@ func grow(t *testing.T, keys int) grown {
 		}
 	}
 	put := func(among int) func() error {
-		return func() error { _, err := cl.Put(ctx, scattered(rand.IntN(among)), randomValue()); return err }
+		return func() error { _, err := cl.Put(ctx, scattered(draw(among)), randomValue()); return err }
 	}
-	g.hotRead, g.read = cost(growthRequests, read(growthHot)), cost(growthRequests, read(keys))
-	g.page = cost(growthRequests/50, func() error {
-		r, err := cl.Get(ctx, scaleKey(rand.IntN(1<<31)), clientv3.WithRange("l"), clientv3.WithLimit(500))
+	requests := sample.Pick(5000, 100_000) // of each kind
+	g.hotRead, g.read = cost(requests, read(growthHot)), cost(requests, read(keys))
+	g.page = cost(requests/50, func() error {
+		r, err := cl.Get(ctx, scaleKey(draw(1<<31)), clientv3.WithRange("l"), clientv3.WithLimit(500))
 		if err == nil && len(r.Kvs) != 500 {
 			err = fmt.Errorf("a page has %d keys, want 500", len(r.Kvs))
 		}
 		return err
 	})
-	g.hotPut, g.put = cost(growthRequests, put(growthHot)), cost(growthRequests, put(keys))
+	g.hotPut, g.put = cost(requests, put(growthHot)), cost(requests, put(keys))
 	g.memory = peakMemory(t, c.Members[0].Process)
 
 	c.Members[0].Kill()
@@ -142,15 +138,12 @@ func peakMemory(t *testing.T, p *testkit.Process) int64 { return statusBytes(t, 
 
 // TestLargeCompactionLetsPutsContinue checks that puts go on at a steady rate while all but a hundredth of the versions are compacted and removed.
 func TestLargeCompactionLetsPutsContinue(t *testing.T) {
-	versions, err := strconv.Atoi(os.Getenv("HOLDFAST_VERSIONS"))
-	if err != nil {
-		t.Skip("a measurement; `make test-large-compaction` runs it")
-	}
+	versions := sample.Pick(100_000, 10_000_000)
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(32<<30))))
 	fill(c, versions, versions/100)
 	awaitIdle(t, c.Members[0].Process)
 	cl, quiet := c.Dial(), startQuietClient(c, quietOptions{})
-	t.Logf("puts before: %v", quiet.measureFor(10*time.Second))
+	t.Logf("puts before: %v", quiet.measureFor(sample.Pick(time.Second, 10*time.Second)))
 
 	now, err := cl.Get(t.Context(), "any")
 	testkit.Check(t, err)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -16,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -46,15 +46,12 @@ func steadily(t *testing.T, period time.Duration, request func(context.Context) 
 	return all
 }
 
-// TestScaleReportsLatencyUnderLoad measures how long a quiet client waits beside one that takes all it can get: for a put and its event beside large lists,
+// TestLatencyUnderLoadIsReported measures how long a quiet client waits beside one that takes all it can get: for a put and its event beside large lists,
 // and for the progress of a watch beside writes, which kube-apiserver asks for before it answers a consistent list from its cache.
-func TestScaleReportsLatencyUnderLoad(t *testing.T) {
-	if os.Getenv("HOLDFAST_SCALE") == "" {
-		t.Skip("a measurement; `make test-scale` runs it")
-	}
-	const length = 15 * time.Second
+func TestLatencyUnderLoadIsReported(t *testing.T) {
+	length := sample.Pick(3*time.Second, 15*time.Second)
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1))
-	fillLists(c, t.Context(), 100<<20)
+	fillLists(t.Context(), c, 100<<20)
 	awaitIdle(t, c.Members[0].Process)
 	cl := c.Dial()
 	watch := cl.Watch(t.Context(), "quiet", clientv3.WithCreatedNotify())

@@ -24,14 +24,11 @@ const (
 	scalePerTxn = 100
 )
 
-// TestScaleMillionKeysStayWithinLimits writes a million keys of 32 bytes with random values of 256 bytes and measures what must not grow with their number:
+// TestMillionKeysStayWithinLimits writes a million keys of 32 bytes with random values of 256 bytes and measures what must not grow with their number:
 // the start after kill -9, anonymous memory, the disk per byte of payload, a page of 500 with its exact count now and at
 // an old revision, and a list beside a key with 100,000 versions. It prints figures and fails if one exceeds its limit.
-// HOLDFAST_SCALE=1 runs it.
-func TestScaleMillionKeysStayWithinLimits(t *testing.T) {
-	if os.Getenv("HOLDFAST_SCALE") == "" {
-		t.Skip("takes minutes and 2 GB of disk; `make test-scale` runs it")
-	}
+// The gate has the same size, because fixed costs would dominate the disk usage of fewer keys.
+func TestMillionKeysStayWithinLimits(t *testing.T) {
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", "8589934592", "--max-txn-ops", "1000")))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()

@@ -17,7 +17,6 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,6 +28,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
@@ -45,10 +45,7 @@ const (
 // TestSigningRateIsReported measures the certificates and OCSP responses per second of members with default
 // settings. It also compares the CPU time per stored certificate with that of bareSigner.
 func TestSigningRateIsReported(t *testing.T) {
-	count, err := strconv.Atoi(os.Getenv("HOLDFAST_SIGNING"))
-	if err != nil || count <= 0 {
-		t.Skip("a measurement; `make test-signing` runs it")
-	}
+	count := sample.Pick(1000, 8000)
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the load shares the processors with the members
 	csrs, requests := make([][]byte, count), make([][]byte, count)
 	for i := range requests {

@@ -20,10 +20,8 @@ import (
 // architectures returns the amd64 binary, and a script that runs the packaged arm64 binary under
 // qemu. The script cannot run `holdfast ctl`, which executes the binary again.
 func architectures(t *testing.T) (amd64, arm64 string) {
-	archive := os.Getenv("HOLDFAST_ARM64")
-	if archive == "" {
-		t.Skip("run make test-platforms")
-	}
+	fixture.Require(t, "qemu-aarch64-static")
+	archive := currentPackages(t, "arm64").file(t, "*-linux-arm64.tar.gz")
 	dir := t.TempDir()
 	fixture.Run(t, "tar", "-xzf", archive, "-C", dir, "--strip-components=1")
 	amd64, arm64 = clustertest.Binary(t), filepath.Join(dir, "holdfast")
@@ -70,8 +68,14 @@ func (v sizedValues) verify(c *fixture.TestCluster) {
 	c.SameHashes()
 }
 
-func TestARM64AndAMD64MembersAgree(t *testing.T) {
+// TestARM64WorksWithAMD64 has subtests, so that it builds the packages for arm64 only once.
+func TestARM64WorksWithAMD64(t *testing.T) {
 	amd64, arm64 := architectures(t)
+	t.Run("members-agree", func(t *testing.T) { membersAgree(t, amd64, arm64) })
+	t.Run("restore", func(t *testing.T) { restoreEachOthersBackups(t, amd64, arm64) })
+}
+
+func membersAgree(t *testing.T, amd64, arm64 string) {
 	config := filepath.Join(t.TempDir(), "holdfast.yaml")
 	testkit.Check(t, os.WriteFile(config, []byte("raft: {snapshot-count: 10, snapshot-catchup-entries: 5}\n"), 0o600))
 	c := fixture.WithClients(t, clustertest.New(t, clustertest.Server, 3, clustertest.Flags("--config", config)))
@@ -115,8 +119,7 @@ func TestARM64AndAMD64MembersAgree(t *testing.T) {
 	values.verify(c)
 }
 
-func TestARM64AndAMD64RestoreEachOthersBackups(t *testing.T) {
-	amd64, arm64 := architectures(t)
+func restoreEachOthersBackups(t *testing.T, amd64, arm64 string) {
 	for _, way := range []struct{ name, from, to string }{{"to-arm64", amd64, arm64}, {"to-amd64", arm64, amd64}} {
 		t.Run(way.name, func(t *testing.T) {
 			c := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1, func(h *clustertest.Host) { h.Binary = way.from }))

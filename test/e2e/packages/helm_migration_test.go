@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // startOver deletes the release with its data and backups, and writes the files of a new one.
@@ -29,8 +32,9 @@ func (n helmNode) startOver(l *helmLoad) {
 // upgradeRelease upgrades the chart and the image of 755b44de under writes.
 func (n helmNode) upgradeRelease(l *helmLoad) {
 	n.startOver(l)
-	n.load("holdfast:earlier", "HOLDFAST_EARLIER_IMAGE")
-	n.follow("install", "deploy/helm/holdfast", `$(dirname "$HOLDFAST_EARLIER_IMAGE")/*.tgz --set image.tag=earlier`)
+	earlier := releasedPackages(n.t, "755b44de")
+	n.load(earlierImage, earlier.image(n.t))
+	n.follow("install", "deploy/helm/holdfast", fmt.Sprintf("%q --set image.tag=earlier", earlier.chart(n.t)))
 	n.settle(3)
 	l = n.startLoad()
 	const identities = "kubectl get statefulset,service,pvc -o jsonpath='{..metadata.uid} {..selector}'" + memberPods
@@ -66,7 +70,8 @@ func (n helmNode) startEtcd() *clientv3.Client {
 	manifest, err := os.ReadFile("testdata/etcd-statefulset.yaml")
 	testkit.Check(n.t, err)
 	n.write("etcd.yaml", string(manifest))
-	n.must(`tar -c -C "$HOLDFAST_ETCD_DIR" etcd | docker import -c 'ENTRYPOINT ["/etcd"]' - localhost/etcd:3.5
+	dir := filepath.Dir(fixture.EtcdServer(n.t, "3.5.37"))
+	n.must(`tar -c -C ` + strconv.Quote(dir) + ` etcd | docker import -c 'ENTRYPOINT ["/etcd"]' - localhost/etcd:3.5
 		docker save localhost/etcd:3.5 | ctr -n k8s.io images import -
 		kubectl create -f etcd.yaml; kubectl rollout status statefulset/etcd`)
 	root, ctx := n.passwordClient("etcd", "root", nil), n.t.Context()

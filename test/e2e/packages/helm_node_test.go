@@ -33,9 +33,10 @@ const (
 )
 
 func newHelmNode(t *testing.T) helmNode {
-	n := helmNode{newContainerHost(t, "helm", "kubectl", "kube-apiserver", "coredns", "prometheus")}
+	d := currentPackages(t, runtime.GOARCH)
+	n := helmNode{newContainerHost(t, d, "helm", "kubectl", "kube-apiserver", "coredns", "prometheus")}
 	// Helm accepts an archive under any name, so the documented commands install the packaged chart.
-	n.must(`rm -r deploy/helm/holdfast; cp "$HOLDFAST_HELM_CHART" deploy/helm/holdfast`)
+	n.must(fmt.Sprintf("rm -r deploy/helm/holdfast; cp %q deploy/helm/holdfast", d.chart(t)))
 	script, err := filepath.Abs("testdata/control-plane")
 	testkit.Check(t, err)
 	p := testkit.Spawn(t, n.command(t.Context(), fmt.Sprintf("exec %q %q", script, clustertest.Binary(t))))

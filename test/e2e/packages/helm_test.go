@@ -13,24 +13,26 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/history"
 )
 
-// TestHelm is `make test-helm`. Each scenario begins and ends with three healthy members.
+// TestHelm installs the chart on a kubelet, and runs scenarios under checked writes. Each scenario
+// begins and ends with three healthy members. The gate has only the first two.
 func TestHelm(t *testing.T) {
 	n := newHelmNode(t)
 	defer n.explainFailure()
 	n.install()
-	for _, s := range []struct {
+	scenarios := []struct {
 		name string
 		run  func(helmNode, *helmLoad)
 	}{
 		{"install", helmNode.checkInstallation},
+		{"lose-volume", func(n helmNode, l *helmLoad) { n.replaceVolume(l, 0) }},
 		{"upgrade", helmNode.upgrade},
 		{"delete-pod", helmNode.deletePod},
 		{"delete-all-pods", helmNode.deleteAllPods},
-		{"lose-volume", func(n helmNode, l *helmLoad) { n.replaceVolume(l, 0) }},
 		{"lose-quorum", helmNode.loseQuorum},
 		{"scale", helmNode.scale},
 		{"unsafe-scale", helmNode.undoUnsafeScaleDown},
@@ -46,7 +48,8 @@ func TestHelm(t *testing.T) {
 		{"rotate-keys", helmNode.rotateKeys},
 		{"from-release", helmNode.upgradeRelease},
 		{"from-etcd", helmNode.migrate},
-	} {
+	}
+	for _, s := range sample.Pick(scenarios[:2], scenarios) {
 		if !t.Run(s.name, func(t *testing.T) {
 			n := helmNode{containerHost{t, n.dir}}
 			s.run(n, n.startLoad())

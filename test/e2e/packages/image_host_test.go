@@ -26,15 +26,11 @@ type containerHost struct {
 	dir string
 }
 
-// newContainerHost starts a host whose runtimes have currentImage.
-func newContainerHost(t *testing.T, programs ...string) containerHost {
-	if os.Getenv("HOLDFAST_IMAGE") == "" {
-		t.Skip("run make test-image or make test-helm")
-	}
-	for _, name := range append(programs, "containerd", "ctr", "runc", "dockerd", "docker", "kubelet", "kubeadm") {
-		_, err := exec.LookPath(name)
-		testkit.Check(t, err)
-	}
+// newContainerHost starts a host whose runtimes have the image of d as currentImage.
+func newContainerHost(t *testing.T, d dist, programs ...string) containerHost {
+	fixture.RequireRoot(t)
+	fixture.Require(t, append(programs, "containerd", "ctr", "runc", "dockerd", "docker", "kubelet", "kubeadm")...)
+
 	h := containerHost{t, testkit.TempDir(t)}
 	testkit.Check(t, os.CopyFS(filepath.Join(h.dir, "deploy"), os.DirFS("../../../deploy")))
 	if out, err := exec.Command("go", "build", "-o", h.dir, "./testdata/pause").CombinedOutput(); err != nil {
@@ -45,16 +41,16 @@ func newContainerHost(t *testing.T, programs ...string) containerHost {
 	p := testkit.Spawn(t, host)
 	t.Cleanup(func() { p.Stop() })
 	p.AwaitLog("API listen on")
-	h.load(currentImage, "HOLDFAST_IMAGE")
+	h.load(currentImage, d.image(t))
 	h.must(`tar -c pause | docker import -c 'ENTRYPOINT ["/pause"]' - localhost/pause:1
 		docker save localhost/pause:1 | ctr -n k8s.io images import -`)
 	return h
 }
 
-// load imports the archive that an environment variable names into both runtimes.
-func (h containerHost) load(image, variable string) {
-	h.must(fmt.Sprintf(`name=$(docker load -qi $%s | sed -n 's/^Loaded image: //p'); docker tag $name %s
-		ctr -n k8s.io images import $%[1]s; ctr -n k8s.io images tag docker.io/library/{$name,%[2]s}`, variable, image))
+// load imports an archive into both runtimes.
+func (h containerHost) load(image, archive string) {
+	h.must(fmt.Sprintf(`name=$(docker load -qi %q | sed -n 's/^Loaded image: //p'); docker tag $name %s
+		ctr -n k8s.io images import %[1]q; ctr -n k8s.io images tag docker.io/library/{$name,%[2]s}`, archive, image))
 }
 
 func (h containerHost) subtest(name string, test func(containerHost)) {

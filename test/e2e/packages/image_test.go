@@ -2,9 +2,11 @@ package packages
 
 import (
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -26,13 +28,18 @@ func imageModes() []imageMode {
 	}
 }
 
-// TestImageKeepsDataWhenContainersAreReplaced is `make test-image`.
+// TestImageKeepsDataWhenContainersAreReplaced runs the image under Docker and a kubelet. At full size,
+// it also builds the image of preview 3, whose containers need their key rescued.
 func TestImageKeepsDataWhenContainersAreReplaced(t *testing.T) {
-	h := newContainerHost(t, "docker-compose", "curl")
-	h.load(earlierImage, "HOLDFAST_EARLIER_IMAGE")
+	h := newContainerHost(t, currentPackages(t, runtime.GOARCH), "docker-compose", "curl")
+	if sample.Full() {
+		h.load(earlierImage, releasedPackages(t, "5cc28946").image(t))
+	}
 	h.subtest("docker", func(h containerHost) {
-		h.replaceEachMode(engineRuntime("docker"))
-		h.subtest("existing-member", containerHost.existingMemberReportsItsKey)
+		h.replaceEachMode(engineRuntime("docker"), imageModes())
+		if sample.Full() {
+			h.subtest("existing-member", containerHost.existingMemberReportsItsKey)
+		}
 		h.subtest("other-commands", containerHost.otherCommandsKeepTheirKey)
 		h.subtest("consul-entry-point", containerHost.consulEntryPoint)
 		h.subtest("compose", containerHost.composeHealthAndRestore)
@@ -40,7 +47,7 @@ func TestImageKeepsDataWhenContainersAreReplaced(t *testing.T) {
 	})
 	h.subtest("kubelet", func(h containerHost) {
 		testkit.Spawn(h.t, h.command(h.t.Context(), "exec kubelet --config kubelet.yaml --node-ip 10.88.0.1"))
-		h.replaceEachMode(podRuntime("member"))
+		h.replaceEachMode(podRuntime("member"), sample.Pick(imageModes()[:1], imageModes()))
 		h.subtest("kubeadm", containerHost.kubeadmRestore)
 	})
 }
@@ -56,8 +63,8 @@ func (h containerHost) prepare(r containerRuntime) {
 	})
 }
 
-func (h containerHost) replaceEachMode(r containerRuntime) {
-	for _, m := range imageModes() {
+func (h containerHost) replaceEachMode(r containerRuntime, modes []imageMode) {
+	for _, m := range modes {
 		h.subtest("new-"+m.name, func(h containerHost) {
 			h.prepare(r)
 			spec := containerSpec{image: currentImage, args: m.args}
@@ -75,6 +82,9 @@ func (h containerHost) replaceEachMode(r containerRuntime) {
 				h.t.Error("a durable key is reported as a problem")
 			}
 		})
+		if !sample.Full() {
+			continue
+		}
 		h.subtest("rescue-"+m.name, func(h containerHost) {
 			h.prepare(r)
 			h.must(r.start(containerSpec{image: earlierImage, args: m.args}))

@@ -118,9 +118,8 @@ func (p *prometheus) wait(after string, want ...string) (last time.Time) {
 
 // TestAlertsFireOnlyForTheirFault breaks a cluster under a real Prometheus: each fault has its alert, no fault has another one, and all end when it is mended.
 func TestAlertsFireOnlyForTheirFault(t *testing.T) {
-	if _, err := exec.LookPath("prometheus"); testing.Short() || errors.Is(err, exec.ErrNotFound) {
-		t.Skip("needs prometheus (apt-get install prometheus) and minutes: `make test-alerts` runs it")
-	}
+	t.Parallel()
+	fixture.Require(t, "prometheus")
 	config := filepath.Join(t.TempDir(), "holdfast.yaml")
 	testkit.Check(t, os.WriteFile(config, []byte("limits:\n  quota-bytes: 4000000\n"), 0o600))
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3, clustertest.Flags("--config", config), clustertest.Listen(clustertest.Metrics)))

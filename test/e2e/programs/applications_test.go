@@ -14,9 +14,7 @@ import (
 )
 
 func TestApplicationPage(t *testing.T) {
-	if os.Getenv("HOLDFAST_APPLICATIONS") == "" {
-		t.Skip("run make test-applications")
-	}
+	t.Parallel()
 	c := clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP))
 	block := func(mark string) string {
 		_, code, _ := strings.Cut(fixture.CodeBlock(t, "start/applications.md", mark), "\n")

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -13,17 +12,10 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-func movingIn(t *testing.T) int {
-	n, err := strconv.Atoi(os.Getenv("HOLDFAST_MOVING_IN"))
-	if err != nil {
-		t.Skip("make test-moving-in")
-	}
-	return n
-}
-
 // TestCAImportWorksWithEasyRSAKeytoolAndAge: easy-rsa, keytool and age.
 func TestCAImportWorksWithEasyRSAKeytoolAndAge(t *testing.T) {
-	movingIn(t)
+	t.Parallel()
+	fixture.Require(t, "/usr/share/easy-rsa/easyrsa", "keytool", "age", "zstd", "openssl")
 	fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)).Typed(`
 easy='/usr/share/easy-rsa/easyrsa --batch'
 $easy init-pki; echo 'set_var EASYRSA_CERT_EXPIRE 200' >> pki/vars; $easy build-ca nopass
@@ -59,7 +51,9 @@ age -d -i safe.key vpn.age | tail -c +7 | head -c -64 | zstd -d | grep -c 'BEGIN
 
 // TestCAImportOfLargeIndexResumesAfterKill: a large index, of which every second line is revoked. The first import is killed.
 func TestCAImportOfLargeIndexResumesAfterKill(t *testing.T) {
-	n := movingIn(t)
+	t.Parallel()
+	fixture.Require(t, "openssl")
+	const n = 100_000 // enough for the kill to arrive during the import
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	f, err := os.Create(s.Path("index.txt"))
 	testkit.Check(t, err)

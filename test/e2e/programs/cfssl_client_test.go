@@ -17,9 +17,7 @@ import (
 // what cfssl says of the certificate.
 func TestCFSSLClientObtainsCertificatesWithGrant(t *testing.T) {
 	t.Parallel()
-	if os.Getenv("HOLDFAST_CFSSL") == "" {
-		t.Skip("make test-cfssl")
-	}
+	fixture.Require(t, "cfssl", "curl", "openssl")
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	write := func(name, text string) { testkit.Check(t, os.WriteFile(s.Path(name), []byte(text), 0o600)) }
 	sh := func(want, line string) []byte {

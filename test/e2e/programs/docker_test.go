@@ -38,17 +38,11 @@ func (i *insider) signal(s syscall.Signal) {
 	testkit.Check(i.t, i.inner.Signal(s))
 }
 
-// dockerTools skips the test where something is missing that it needs.
-func dockerTools(t *testing.T) {
+// requireDocker fails the test unless it can run dockerd.
+func requireDocker(t *testing.T) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("only root can run dockerd")
-	}
-	for _, name := range []string{"dockerd", "containerd", "docker", "unshare", "nsenter", "pgrep"} {
-		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("%s is missing: apt-get install docker.io util-linux procps", name)
-		}
-	}
+	fixture.RequireRoot(t)
+	fixture.Require(t, "dockerd", "containerd", "docker", "unshare", "nsenter", "pgrep")
 }
 
 func newEngine(t *testing.T, s *fixture.TestCluster) *engine {
@@ -74,7 +68,7 @@ func newEngine(t *testing.T, s *fixture.TestCluster) *engine {
 	outer := testkit.Spawn(t, exec.Command("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private",
 		"sh", "-c", "mount -t tmpfs tmpfs /run && echo mounted && exec sleep 1000"))
 	if !fixture.LogsWithin(outer, "mounted", 10*time.Second) {
-		t.Skipf("no namespaces here: %s", outer.Log)
+		t.Fatalf("this test needs namespaces: %s", outer.Log)
 	}
 	pid, err := exec.Command("pgrep", "-P", fmt.Sprint(outer.Pid())).Output()
 	testkit.Check(t, err)
@@ -175,7 +169,7 @@ func (e *engine) says(refused bool, want, who string, port int, args ...string) 
 // its socket cuts `docker events` when the certificate of who watches is revoked.
 func TestDockerRefusesRevokedAndUnauthorizedClients(t *testing.T) {
 	t.Parallel()
-	dockerTools(t)
+	requireDocker(t)
 	e := newEngine(t, fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1)))
 	for _, name := range []string{"ann", "bob", "eve", "carl"} {
 		e.client("docker", name)

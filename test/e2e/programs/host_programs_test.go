@@ -13,13 +13,11 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestRealHostsFollowClusterChanges: kube-apiserver reads its Secrets, and dockerd tells valid clients from revoked
+// TestAPIServerAndDockerFollowClusterChanges: kube-apiserver reads its Secrets, and dockerd tells valid clients from revoked
 // ones, without a manual step on their hosts.
-func TestRealHostsFollowClusterChanges(t *testing.T) {
-	if os.Getenv("HOLDFAST_HOSTS") == "" {
-		t.Skip("make test-hosts")
-	}
-	dockerTools(t)
+func TestAPIServerAndDockerFollowClusterChanges(t *testing.T) {
+	t.Parallel()
+	requireDocker(t)
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
 	plugin := fixture.KMSPlugin(s)
 	testkit.Check(t, os.WriteFile(s.Path("encryption.yaml"), fmt.Appendf(nil, `apiVersion: apiserver.config.k8s.io/v1

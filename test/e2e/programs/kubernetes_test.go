@@ -16,13 +16,18 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// kubeAPIServer returns the path of the real program.
+// kubeAPIServer returns the path of the real program. The gate takes it from PATH, because the
+// latest release takes many minutes to build.
 func kubeAPIServer(t *testing.T) string {
 	t.Helper()
+	if !sample.Full() {
+		return fixture.Program(t, "kube-apiserver")
+	}
 	return clustertest.KubernetesProgram(t, "kube-apiserver")
 }
 
@@ -105,12 +110,10 @@ func (k *kubernetes) backdated(token string, by time.Duration) string {
 	return signed + "." + encoding.EncodeToString(signature)
 }
 
-// TestRealHostsGetCertificatesForServiceAccounts: a token of kube-apiserver obtains a certificate for the name of its service
+// TestServiceAccountsGetCertificates: a token of kube-apiserver obtains a certificate for the name of its service
 // account, unless its audience, namespace or date is wrong.
-func TestRealHostsGetCertificatesForServiceAccounts(t *testing.T) {
-	if os.Getenv("HOLDFAST_HOSTS") == "" {
-		t.Skip("make test-hosts")
-	}
+func TestServiceAccountsGetCertificates(t *testing.T) {
+	t.Parallel()
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	k := newKubernetes(s)
 	for _, namespace := range []string{"shop", "blog"} {

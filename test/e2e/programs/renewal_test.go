@@ -23,14 +23,11 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestRealHostsServeWhileCertificatesAreRenewed: nginx and etcd serve with certificates that live for half a minute and that `holdfast cert agent` renews. No request fails, also while
+// TestProgramsServeWhileCertificatesAreRenewed: nginx and etcd serve with certificates that live for half a minute and that `holdfast cert agent` renews. No request fails, also while
 // the cluster is away.
-func TestRealHostsServeWhileCertificatesAreRenewed(t *testing.T) {
+func TestProgramsServeWhileCertificatesAreRenewed(t *testing.T) {
 	t.Parallel()
-	nginx, err := exec.LookPath("nginx")
-	if err != nil {
-		t.Skip("nginx is missing: apt-get install nginx")
-	}
+	nginx := fixture.Program(t, "nginx")
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	s.Must("ca", "init", "short", "--mode", "self-signed", "--life", "30s", "--max-life", "1d")
 	s.Must("ca", "issue", "short", "--profile", "server", "--name", "site", "--host", "127.0.0.1", "--out", s.Path("site"))

@@ -2,25 +2,22 @@ package programs
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
 // TestRotationOfAllKeysFollowsItsPlan: what the command shows, does and leaves to the operator, and that status asks for it after a member was removed.
 func TestRotationOfAllKeysFollowsItsPlan(t *testing.T) {
-	if os.Getenv("HOLDFAST_ROTATION") == "" {
-		t.Skip("make test-rotation")
-	}
+	t.Parallel()
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
 	s.Must("ca", "init", "web")
 	s.Must("ca", "init", "corp", "--mode", "external", "--csr-out", "corp.csr")
@@ -54,10 +51,8 @@ func TestRotationOfAllKeysFollowsItsPlan(t *testing.T) {
 // TestRotationCompletesAfterKills kills one member, or all, at a random moment of `holdfast rotate --all`. Afterwards every member has the data and can use
 // the keys, a certificate from before is renewed, and every backup opens with its code.
 func TestRotationCompletesAfterKills(t *testing.T) {
-	rounds, _ := strconv.Atoi(os.Getenv("HOLDFAST_ROTATION"))
-	if rounds == 0 {
-		t.Skip("make test-rotation")
-	}
+	t.Parallel()
+	rounds, random := sample.Pick(4, 20), fixture.Random(t) // four rounds cover each set of victims
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
 	s.Must("ca", "init", "web")
 	s.Must("ca", "issue", "web", "--profile", "client", "--name", "host", "--out", "host")
@@ -70,7 +65,7 @@ func TestRotationCompletesAfterKills(t *testing.T) {
 			_, err := s.Run("rotate", "--all", "--yes", "--code-out", code)
 			done <- err
 		}()
-		after, victims := rand.N(5*time.Second), [][]int{{0}, {1}, {2}, {0, 1, 2}}[round%4]
+		after, victims := time.Duration(random.IntN(5000))*time.Millisecond, [][]int{{0}, {1}, {2}, {0, 1, 2}}[round%4]
 		t.Logf("round %d: members %v are killed after %v", round, victims, after)
 		<-time.After(after)
 		for _, i := range victims {

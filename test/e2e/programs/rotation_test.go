@@ -21,10 +21,8 @@ import (
 // TestRotationOfRootsKeepsProgramsServing follows docs/security/key-rotation.md with real programs under load, while a member and three hosts are down. It replaces the
 // cluster's root, the services root and the authority of the hosts. Certificates live for 90 days, so none is renewed because of its age.
 func TestRotationOfRootsKeepsProgramsServing(t *testing.T) {
-	if os.Getenv("HOLDFAST_ROTATION") == "" {
-		t.Skip("make test-rotation")
-	}
-	dockerTools(t)
+	requireDocker(t)
+	fixture.Require(t, "nginx")
 	apiserver := kubeAPIServer(t)
 	etcd := clustertest.EtcdProgram(t, "etcd")
 	t.Setenv("HOLDFAST_ETCD_PROGRAMS", filepath.Dir(etcd)) // the namespaces have no network for a build

@@ -23,13 +23,8 @@ import (
 
 // TestS3BackupsCanBeRestored keeps backups in a real store that speaks S3: by hand, by a schedule, and back again; and meets one that refuses.
 func TestS3BackupsCanBeRestored(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds an S3 server; `make test-s3` runs it")
-	}
-	server := os.Getenv("VERSITYGW")
-	if server == "" {
-		server = clustertest.Build(t, "versitygw", "test/compat/s3", "github.com/versity/versitygw/cmd/versitygw")
-	}
+	t.Parallel()
+	server := fixture.Program(t, "versitygw")
 	store, port := t.TempDir(), testkit.FreePort(t)
 	testkit.Check(t, os.Mkdir(filepath.Join(store, "backups"), 0o700))
 	gateway := exec.Command(server, "--access", "someone", "--secret", "something-secret", "--port", fmt.Sprintf("127.0.0.1:%d", port), "posix", "--versioning-dir", t.TempDir(), store)

@@ -118,7 +118,7 @@ func (h *swarmHost) issuer() string {
 // TestDockerSwarmKeepsServingWhileItsCAChanges: a swarm with a CA of its own moves to an authority, back, and to the authority again once that has another key, while its service answers.
 func TestDockerSwarmKeepsServingWhileItsCAChanges(t *testing.T) {
 	t.Parallel()
-	dockerTools(t)
+	requireDocker(t)
 	if !clustertest.InNamespaces(t) {
 		return
 	}

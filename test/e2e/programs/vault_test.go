@@ -1,7 +1,6 @@
 package programs
 
 import (
-	"os"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/providertest"
@@ -21,8 +20,7 @@ func transitProvider(t *testing.T) fixture.Provider {
 }
 
 func TestVaultOutagesLoseNoData(t *testing.T) {
-	if os.Getenv("HOLDFAST_VAULT") == "" {
-		t.Skip("make test-vault")
-	}
+	t.Parallel()
+	fixture.Require(t, "vault")
 	fixture.SurvivesOutages(t, transitProvider(t))
 }

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 	"holdfast.dev/holdfast/test/upgrade"
@@ -44,17 +45,24 @@ type decade struct {
 var withDiscovery = clustertest.Listen(clustertest.ConsulHTTP, clustertest.Gossip)
 
 func newDecade(t *testing.T, start time.Time) *decade {
-	if os.Getenv("HOLDFAST_DECADE") == "" {
-		t.Skip("make test-decade")
-	}
 	t.Parallel()
-	testkit.Needs(t, "openssl")
+	fixture.Require(t, "openssl")
 	c := clustertest.New(t, clustertest.Server, 3, withDiscovery)
 	return &decade{TestCluster: fixture.WithClients(t, c), clock: c.UseClock(start), began: start, serving: c.Members[1], clients: map[string]func() error{}}
 }
 
-// TestDecadeOfNewCluster replaces the founder in year 1, so that no member has the root key.
-func TestDecadeOfNewCluster(t *testing.T) {
+// TestDecade lets time pass under running programs. A step cannot be longer than decadeStep, so the
+// gate runs only the first year of the new cluster, and then the failover and the restores.
+func TestDecade(t *testing.T) {
+	t.Parallel()
+	t.Run("new", decadeOfNewCluster)
+	if sample.Full() {
+		t.Run("released", decadeOfReleasedCluster)
+	}
+}
+
+// decadeOfNewCluster replaces the founder in year 1, so that no member has the root key.
+func decadeOfNewCluster(t *testing.T) {
 	d := newDecade(t, time.Now())
 	d.Start()
 	testkit.Check(t, os.WriteFile(d.Path("code"), []byte(d.Must("backup", "recovery", "create")), 0o600))
@@ -74,8 +82,8 @@ func TestDecadeOfNewCluster(t *testing.T) {
 	record.Figure(t, "decade", "A new cluster ran for %d days in steps of 28 days, and no client failed.", d.day())
 }
 
-// TestDecadeOfReleasedCluster begins with the data of 755b44de, whose issuers and CAs last five years.
-func TestDecadeOfReleasedCluster(t *testing.T) {
+// decadeOfReleasedCluster begins with the data of 755b44de, whose issuers and CAs last five years.
+func decadeOfReleasedCluster(t *testing.T) {
 	golden := filepath.Join("..", "..", "upgrade", "testdata", "format-5-released", "server-list")
 	var written upgrade.Record
 	text, err := os.ReadFile(golden + ".json")
@@ -161,9 +169,9 @@ func (d *decade) finish(attend func(admintypes.Status), inYear7 string) {
 		testkit.Check(d.T, os.RemoveAll(d.Path("year-1")))
 		return os.CopyFS(d.Path("year-1"), os.DirFS(d.Path("backups")))
 	})
-	d.runUntil(5*year+year/2, attend)
+	d.runUntil(sample.Pick(year-decadeStep, 5*year+year/2), attend)
 	d.failOver()
-	d.runUntil(10*year, attend)
+	d.runUntil(sample.Pick(year, 10*year), attend)
 	d.restoreIn(7, inYear7)
 	d.restoreIn(16, "new-root")
 }
@@ -230,7 +238,7 @@ func (d *decade) caughtUp(s *admintypes.Status) error {
 	return nil
 }
 
-// FailOver follows docs/cluster/failover.md. Clients may fail until it returns.
+// failOver follows docs/cluster/failover.md. Clients may fail until it returns.
 func (d *decade) failOver() {
 	d.standby.Must("standby", "promote", "--data-dir", d.standby.DataDir, "--code-file", "code")
 	d.serving, d.Admin = d.standby, d.standby

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -19,7 +20,11 @@ import (
 // The membership is either only in the log, or also in Raft snapshots.
 func TestMigrationInPlaceKeepsAllWrites(t *testing.T) {
 	fixture.ForEachRelease(t, func(t *testing.T, p fixture.EtcdPrograms) {
-		for snapshots, order := range map[int][]int{10: {0, 1, 2}, 100000: {1, 2, 0}, 3: {2, 1, 0}} {
+		orders := map[int][]int{10: {0, 1, 2}, 100000: {1, 2, 0}} // by --snapshot-count
+		if sample.Full() {
+			orders[3] = []int{2, 1, 0}
+		}
+		for snapshots, order := range orders {
 			t.Run(fmt.Sprintf("stop-%d%d%d", order[0], order[1], order[2]), func(t *testing.T) {
 				t.Parallel()
 				m := fixture.NewMigration(t, p, fmt.Sprint("--snapshot-count=", snapshots))

@@ -32,9 +32,6 @@ import (
 // besideEtcd starts a cluster of n members of each store.
 func besideEtcd(t *testing.T, n int) (holdfast, etcd *fixture.TestCluster) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("make test-e2e runs it")
-	}
 	t.Parallel()
 	original := func(h *clustertest.Host) { h.Binary = clustertest.EtcdProgram(t, "etcd") }
 	return fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, n)), fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, n, original))

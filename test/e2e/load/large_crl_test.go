@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -20,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -32,12 +32,10 @@ type longList struct {
 	revoked  int
 }
 
-// startLongList returns a cluster that has imported a CRL of HOLDFAST_REVOKED serial numbers.
+// startLongList returns a cluster that has imported a large CRL.
 func startLongList(t *testing.T) *longList {
-	count, err := strconv.Atoi(os.Getenv("HOLDFAST_REVOKED"))
-	if err != nil {
-		t.Skip("`make test-revocation` or `make test-large-crl` runs it")
-	}
+	fixture.Require(t, "openssl")
+	count := sample.Pick(20_000, 1_000_000) // above 10,000, the proxy needs delta CRLs
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP), fixture.ListenPKI))
 	conf, _ := s.Issue("admin", "operator")
 	l := &longList{TestCluster: s, operator: s.Revoker(conf), pki: fixture.PKIURL(s.Admin), revoked: count}
@@ -105,7 +103,7 @@ func (l *longList) fill() {
 // cutAtMembers revokes an agent's certificate and then an admin's. The admin's connections are open all the while, and must outlive the agent's.
 func (l *longList) cutAtMembers() {
 	var ofAgent, ofAdmin []time.Duration
-	for run := range 50 {
+	for run := range sample.Pick(2, 50) {
 		node, user := fmt.Sprint("node", run), fmt.Sprint("leaver", run)
 		agent, _ := l.Issue("agent", node)
 		agent.NextProtos = []string{agentapi.Protocol}
@@ -131,12 +129,12 @@ func (l *longList) cutAtMembers() {
 // cutMember revokes the certificates of a fourth member. Each run needs a join, which copies the whole state, so there are few.
 func (l *longList) cutMember() {
 	var lasts []time.Duration
-	for run := range 5 {
+	for run := range sample.Pick(1, 5) {
 		lasts = append(lasts, revokeMember(l.TestCluster, l.operator, fmt.Sprint("guest", run)))
 	}
 	l.withinSecond("the last peer connection of a member is cut", lasts)
 	record.Target(l.T, "revocation-time", slices.Max(lasts) <= time.Second,
-		"A member's peer connections were closed within %s (%d revocations).", fixture.Rounded(slices.Max(lasts)), len(lasts))
+		"A member's peer connections were closed within %s (%s).", fixture.Rounded(slices.Max(lasts)), record.Count(len(lasts), "revocation"))
 }
 
 // storeBesideList measures puts while nothing else happens, while the CRL is signed, and while it is sent.
@@ -157,7 +155,7 @@ func (l *longList) storeBesideList() {
 		resp.Body.Close()
 		return resp.Header.Get("ETag")
 	}
-	beside("nothing", func() { fixture.Wait(t.Context(), 10*time.Second) })
+	beside("nothing", func() { fixture.Wait(t.Context(), sample.Pick(time.Second, 10*time.Second)) })
 	signing, whileSigning := beside("from a revocation to the next full list", func() {
 		before := version()
 		l.operator.Revoke("big", "last")
@@ -205,7 +203,7 @@ func (l *longList) cutAtProxy() {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(root)
 	var lasts, answers []time.Duration
-	for run := range 50 {
+	for run := range sample.Pick(5, 50) {
 		name := fmt.Sprint("user", run)
 		c := &fixture.Connections{S: l.TestCluster, Conf: &tls.Config{Certificates: []tls.Certificate{l.IssueClient("big", name)}, RootCAs: roots, MinVersion: tls.VersionTLS13}}
 		for range 100 {

@@ -13,9 +13,6 @@ import (
 // TestEtcdSnapshotSuspendsBackups follows etcd's runbook for a cluster with scheduled backups.
 func TestEtcdSnapshotSuspendsBackups(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds etcdutl; `make test-e2e` runs it")
-	}
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	for _, m := range c.Members {
 		m.Env = append(m.Env, "HOLDFAST_ENDPOINTS="+m.URL(clustertest.Client), "HOLDFAST_CACERT="+c.CA.CertFile(),

@@ -19,12 +19,9 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestScorecardNewLeasesCanBeRenewedAtOnce covers scenario 31 of the scorecard: leases are granted through a follower, which applies each before the leader does: that one has
+// TestNewLeasesCanBeRenewedAtOnce: leases are granted through a follower, which applies each before the leader does: that one has
 // watchers to tell and writes to take. They are renewed and looked at in the same moment.
-func TestScorecardNewLeasesCanBeRenewedAtOnce(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
-	}
+func TestNewLeasesCanBeRenewedAtOnce(t *testing.T) {
 	leases, watchers, writers := sample.Pick(200, 2000), sample.Pick(1000, 20_000), 32
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)

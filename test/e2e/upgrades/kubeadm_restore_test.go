@@ -18,9 +18,6 @@ const secondCluster = "would create a second cluster"
 // one member. Unless keep is set, that function empties the data directory first.
 func stoppedWithSnapshot(t *testing.T, keep bool) (*fixture.TestCluster, func(i int, flags ...string)) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds etcdutl; `make test-migration` runs it")
-	}
 	etcdutl := clustertest.EtcdProgram(t, "etcdutl")
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 3, clustertest.Flags("--initial-cluster-token=original"))) // etcdutl uses another token
 	c.PutAt(0, "in the snapshot")

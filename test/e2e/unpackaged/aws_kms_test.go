@@ -1,7 +1,6 @@
 package unpackaged
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -47,7 +46,7 @@ func (a *awsLab) serve(keys map[string]string) {
 	for _, args := range groups {
 		// Without a region and credentials, the plugin would ask the instance metadata service.
 		args = append(args, "--region=us-west-2", "--kms-endpoint="+a.endpoint, fmt.Sprint("--health-port=127.0.0.1:", testkit.FreePort(a.t)))
-		cmd := exec.Command(cmp.Or(os.Getenv("AWS_ENCRYPTION_PROVIDER"), "aws-encryption-provider"), args...)
+		cmd := exec.Command(fixture.Program(a.t, "aws-encryption-provider"), args...)
 		cmd.Env = []string{"HOME=" + a.t.TempDir(), "AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy"}
 		a.plugins = append(a.plugins, testkit.Spawn(a.t, cmd))
 	}
@@ -90,9 +89,6 @@ func (a *awsLab) startsWithOnly(key string) {
 // TestAWSKeyRotationLosesNoData follows both options for a key rotation in the plugin's README, and then moves
 // away from disabled keys.
 func TestAWSKeyRotationLosesNoData(t *testing.T) {
-	if os.Getenv("HOLDFAST_AWS_KMS") == "" {
-		t.Skip("make test-aws-kms")
-	}
 	for name, shared := range map[string]bool{"one plugin": true, "two plugins": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

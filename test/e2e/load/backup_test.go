@@ -18,17 +18,16 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestScorecardBackupsRestoreLostCluster covers scenario 26 of the scorecard: every machine is lost under load, and the cluster comes back out of its continuous backup on a host
+// TestBackupsRestoreLostCluster: every machine is lost under load, and the cluster comes back out of its continuous backup on a host
 // that has the recovery code only. HOLDFAST_S3 names a place in S3 (with AWS_ variables in the environment) instead of a directory.
-func TestScorecardBackupsRestoreLostCluster(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
-	}
+func TestBackupsRestoreLostCluster(t *testing.T) {
 	var lost, back []float64
 	var writes int
-	for i := range sample.Pick(2, 20) {
+	random := fixture.Random(t)
+	for i := range sample.Pick(1, 20) {
+		lasts := 6*time.Second + time.Duration(random.IntN(5000))*time.Millisecond
 		t.Run(strconv.Itoa(i), func(t *testing.T) {
-			x := loseMachines(t, sample.Pick(1, 3))
+			x := loseMachines(t, sample.Pick(1, 3), lasts)
 			lost, back, writes = append(lost, x.lost.Seconds()), append(back, x.back.Seconds()), writes+x.writes
 		})
 	}
@@ -42,7 +41,7 @@ func TestScorecardBackupsRestoreLostCluster(t *testing.T) {
 		t.Errorf("%.1f s of writes were lost, want at most 10 s", most)
 	}
 	t.Logf("%d writes; service resumed after at most %.1f s", writes, slices.Max(back))
-	record.Figure(t, "all-members-lost", "In %d restores, the last %.1f s of writes were lost (p50; maximum %.1f s). Service resumed after %.1f s (p50).", len(lost), p50, most, back[len(back)/2])
+	record.Figure(t, "all-members-lost", "In %s, the last %.1f s of writes were lost (p50; maximum %.1f s). Service resumed after %.1f s (p50).", record.Count(len(lost), "restore"), p50, most, back[len(back)/2])
 }
 
 // loss is what became of one cluster.
@@ -52,7 +51,7 @@ type loss struct {
 }
 
 // loseMachines writes until all members are killed, restores, and looks which write was the last that came back.
-func loseMachines(t *testing.T, members int) loss {
+func loseMachines(t *testing.T, members int, lasts time.Duration) loss {
 	t.Helper()
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, members))
 	place := os.Getenv("HOLDFAST_S3")
@@ -80,9 +79,9 @@ func loseMachines(t *testing.T, members int) loss {
 		}
 		done <- n
 	}()
-	// The first whole state has to be there; then some time passes, not always the same.
+	// The time until the loss counts from the first full backup.
 	testkit.Until(t, "the first full backup exists", func() bool { return fixture.BackupsCover(s.Must("backup", "status"), time.Time{}) })
-	fixture.Wait(ctx, 6*time.Second+time.Duration(time.Now().UnixNano()%5000)*time.Millisecond)
+	fixture.Wait(ctx, lasts)
 	for _, m := range s.Members {
 		m.Kill()
 	}

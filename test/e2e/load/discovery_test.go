@@ -4,21 +4,18 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
 
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestScaleReportsCostOfDiscovery prints the member's CPU time for an answer with 50 instances.
-func TestScaleReportsCostOfDiscovery(t *testing.T) {
-	if os.Getenv("HOLDFAST_SCALE") == "" {
-		t.Skip("a measurement; `make test-scale` runs it")
-	}
+// TestCostOfDiscoveryIsReported prints the member's CPU time for an answer with 50 instances.
+func TestCostOfDiscoveryIsReported(t *testing.T) {
 	c := fixture.NewCrowdedService(t)
 	health := func(int) error { return c.Ask(http.MethodGet, "/v1/health/service/web?passing", "", io.Discard) }
 	srv := func(size uint16, least int) func(int) error {
@@ -59,9 +56,9 @@ func TestScaleReportsCostOfDiscovery(t *testing.T) {
 		{"DNS SRV query, all 50 records", srv(8192, 50)},
 		{"DNS SRV query, response limited to 1,232 bytes", srv(1232, 10)},
 	} {
-		const n = 10_000
+		n := sample.Pick(2000, 10_000)
 		before := fixture.CPUTime(t, c.Members[0].Process)
 		fixture.InParallel(t, 8, n, load.ask)
-		record.Row(t, "discovery", "%s | %d", load.name, (fixture.CPUTime(t, c.Members[0].Process)-before).Microseconds()/n)
+		record.Row(t, "discovery", "%s | %d", load.name, (fixture.CPUTime(t, c.Members[0].Process)-before).Microseconds()/int64(n))
 	}
 }

@@ -2,7 +2,6 @@ package load
 
 import (
 	"context"
-	"os"
 	"strconv"
 	"testing"
 	"time"
@@ -16,17 +15,10 @@ import (
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestScorecardLargeStoreRestartsWithAllKeys covers scenario 27 of the scorecard: the start of a member with much data after kill -9, until it answers a linearizable read.
-// ROW27_KEYS is how many keys of 1,000 bytes there are.
-func TestScorecardLargeStoreRestartsWithAllKeys(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
-	}
+// TestLargeStoreRestartsWithAllKeys: the start of a member with much data after kill -9, until it answers a linearizable read.
+func TestLargeStoreRestartsWithAllKeys(t *testing.T) {
 	const perTxn, size = 100, 1000
 	keys := sample.Pick(20_000, 10_000_000)
-	if n, err := strconv.Atoi(os.Getenv("ROW27_KEYS")); err == nil {
-		keys = n
-	}
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(32<<30))))
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Hour)
 	defer cancel()

@@ -59,12 +59,9 @@ func replace(t *testing.T, from, to string) {
 	testkit.Check(t, os.Rename(to+".new", to))
 }
 
-// TestScorecardCertificateReplacementFailsNoRequest covers scenario 22 of the scorecard: certificates and the CRL are replaced under load, and every listener of every member refuses every kind of
+// TestCertificateReplacementFailsNoRequest: certificates and the CRL are replaced under load, and every listener of every member refuses every kind of
 // invalid certificate.
-func TestScorecardCertificateReplacementFailsNoRequest(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
-	}
+func TestCertificateReplacementFailsNoRequest(t *testing.T) {
 	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 3))
 	crl := c.Path("cluster.crl")
 	revoked := c.CA.Issue("revoked")

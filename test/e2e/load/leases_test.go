@@ -3,8 +3,6 @@ package load
 import (
 	"context"
 	"fmt"
-	"os"
-	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -22,15 +20,9 @@ import (
 // kills the leader only when half of them are gone, because a new leader restarts their different
 // TTLs, which spreads the remaining expiries.
 func TestLeaseExpiryIsFastButNeverEarly(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-lease-expiry` runs it")
-	}
 	const grantRate, expiryRate = 2000, 5000 // leases per second on two slow cores
 	const quiet = 5 * time.Second
 	leases := sample.Pick(2000, 1_000_000)
-	if n, err := strconv.Atoi(os.Getenv("HOLDFAST_LEASES")); err == nil {
-		leases = n
-	}
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 3, clustertest.Flags("--quota-backend-bytes", "8589934592")))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
@@ -96,11 +88,16 @@ func TestLeaseExpiryIsFastButNeverEarly(t *testing.T) {
 	if int(granted.Load()) < leases { // the run can still miss the guarantees, but must not meet them
 		t.Errorf("only %s of %s leases were granted in time", count, fixture.Thousands(leases))
 	}
-	// The lower bound applies only to small samples. It covers the rounding of TTLs and the election.
-	limit := max(time.Duration(granted.Load()/2)*time.Second/expiryRate, 5*time.Second)
-	record.Target(t, "lease-expiry", max(half.Sub(end), rest-longestTTL) <= limit,
-		"None of %s leases expired early. Half were removed within %s, which is %s per second. The leader was then killed, which restarts TTLs of up to %s, as in etcd. The rest took %s.",
-		count, fixture.Rounded(half.Sub(end)), fixture.Thousands(int(float64(granted.Load()/2)/half.Sub(end).Seconds())), fixture.Rounded(longestTTL), fixture.Rounded(rest))
+	expiry := max(half.Sub(end), rest-longestTTL)
+	if sample.Full() {
+		record.Target(t, "lease-expiry", expiry <= time.Duration(granted.Load()/2)*time.Second/expiryRate,
+			"None of %s leases expired early. Half were removed within %s, which is %s per second. The leader was then killed, which restarts TTLs of up to %s, as in etcd. The rest took %s.",
+			count, fixture.Rounded(half.Sub(end)), fixture.Thousands(int(float64(granted.Load()/2)/half.Sub(end).Seconds())), fixture.Rounded(longestTTL), fixture.Rounded(rest))
+	} else {
+		// With few leases, the rounding of TTLs and the election take longer than the removals.
+		record.Target(t, "lease-expiry", expiry <= 5*time.Second,
+			"None of %s leases expired early, and each half was removed within %s. This sample is too small to measure the rate.", count, fixture.Rounded(expiry))
+	}
 	record.Target(t, "lease-expiry-latency", during.P99() <= 250*time.Millisecond && during.Failed == 0,
 		"With %s leases, the p99 latency went from %s to %s.%s", count, fixture.Rounded(before.P99()), fixture.Rounded(during.P99()), during.Failures())
 }

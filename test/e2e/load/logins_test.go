@@ -25,9 +25,6 @@ import (
 // TestLoginFloodFailsNoPut: a flood of wrong passwords must not keep a client that has a token from working, nor use unlimited memory. Attempts for
 // one name are soon refused without a hash. Those for ever new names all want one.
 func TestLoginFloodFailsNoPut(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-login-flood` runs it")
-	}
 	t.Run("one-name", func(t *testing.T) { floodLogins(t, "one name", func(int) string { return "root" }) })
 	t.Run("new-names", func(t *testing.T) {
 		floodLogins(t, "distinct names", func(n int) string { return fmt.Sprint("user", n) })
@@ -38,7 +35,7 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	good := withPassword(c, ctx)
+	good := withPassword(ctx, c)
 	member := c.Members[0].Process
 	var peak int64
 	measure := func(d time.Duration) fixture.Measurement {
@@ -90,7 +87,7 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 }
 
 // withPassword turns authentication on, and returns a client that has logged in as the user good.
-func withPassword(c *fixture.TestCluster, ctx context.Context) *quietClient {
+func withPassword(ctx context.Context, c *fixture.TestCluster) *quietClient {
 	c.T.Helper()
 	cl := c.Dial()
 	_, err := cl.RoleAdd(ctx, "root")

@@ -3,7 +3,6 @@ package load
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -20,14 +19,14 @@ import (
 	"holdfast.dev/holdfast/test/lab/powerfs"
 )
 
-// TestScorecardSlowDiskMovesLeadership covers scenario 12 of the scorecard: under writes, each sync of the leader's disk begins to take 1 to 2 s, and another member has to take over.
-func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
+// TestSlowDiskMovesLeadership: under writes, each sync of the leader's disk begins to take 1 to 2 s, and another member has to take over.
+func TestSlowDiskMovesLeadership(t *testing.T) {
+	fixture.RequireRoot(t)
+	if _, err := os.Stat("/dev/fuse"); err != nil {
+		t.Fatalf("this test needs FUSE: %v", err)
 	}
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
-		t.Skip("the disks need FUSE and root")
-	}
+
+	random := fixture.Random(t)
 	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 3))
 	var disks []*powerfs.Disk
 	for i := range c.Members {
@@ -51,11 +50,11 @@ func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
 	var slowestPut time.Duration
 	for range sample.Pick(1, 10) {
 		l.More(50)
-		leader, delay := slices.Index(c.Members, c.Leader()), time.Second+rand.N(time.Second)
+		leader, delay := slices.Index(c.Members, c.Leader()), time.Second+time.Duration(random.IntN(1000))*time.Millisecond
 		logged := len(c.Members[leader].Log.String())
 		began := time.Now()
 		disks[leader].Slow(delay)
-		testkit.Eventually(t, "another member is the leader", func() error { return otherLeads(c, t.Context(), clients, leader) })
+		testkit.Eventually(t, "another member is the leader", func() error { return otherLeads(t.Context(), c, clients, leader) })
 		took := time.Since(began).Round(10 * time.Millisecond)
 		began = time.Now()
 		testkit.Eventually(t, "a healthy member accepts a put", func() error {
@@ -77,7 +76,7 @@ func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
 	l.Stop(0, 1, 2)
 	slices.Sort(times)
 	slowest := times[len(times)-1]
-	if sample.Full() && slowest > 5*time.Second {
+	if slowest > 5*time.Second {
 		t.Errorf("leadership moved after %v, want at most 5s", slowest)
 	}
 	t.Logf("the leader's syncs take 1 to 2 s, %d times: another member leads after p50 %v, max %v; %d times the leader handed over because of its disk; "+
@@ -88,7 +87,7 @@ func TestScorecardSlowDiskMovesLeadership(t *testing.T) {
 }
 
 // otherLeads returns nil if a member besides old says that it leads. clients has one client for each member.
-func otherLeads(c *fixture.TestCluster, ctx context.Context, clients []*clientv3.Client, old int) error {
+func otherLeads(ctx context.Context, c *fixture.TestCluster, clients []*clientv3.Client, old int) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for i, cl := range clients {

@@ -25,9 +25,6 @@ import (
 // removes and adds one of them.
 func TestEtcdSnapshotIsRestoredInPlace(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds etcdutl; `make test-e2e` runs it")
-	}
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	c.PutAt(0, "in the snapshot")
 	want, _ := fixture.Dump(t, c.Dial(0))
@@ -76,9 +73,6 @@ func TestEtcdSnapshotIsRestoredInPlace(t *testing.T) {
 // a release that imports only at feature level 2.
 func TestEtcdImportAgreesOnRowLayout(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds an earlier release; `make test-e2e` runs it")
-	}
 	for name, tc := range map[string]struct {
 		restored, mixed, late bool
 		level                 int
@@ -90,6 +84,7 @@ func TestEtcdImportAgreesOnRowLayout(t *testing.T) {
 		"restored mixed late": {restored: true, mixed: true, late: true, level: 9},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 3))
 			c.CA = nil // startBesideOfferOfLast uses plaintext
 			for _, m := range c.Members {

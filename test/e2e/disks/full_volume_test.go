@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
@@ -38,13 +39,12 @@ func saysNoSpace(t *testing.T, p *testkit.Process) {
 	}
 }
 
-// TestSmallVolumeFillsWithoutLosingWrites fills a disk, slowly with writes and at once with another program's file. The member refuses writes with NOSPACE or ends with the
+// TestVolumeFillsWithoutLosingWrites fills a disk, slowly with writes and at once with another program's file. The member refuses writes with NOSPACE or ends with the
 // reason. When there is space again, it serves every acknowledged write and accepts new ones.
-func TestSmallVolumeFillsWithoutLosingWrites(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes minutes on a busy machine; `make test-full-disk` runs it")
-	}
-	for _, how := range []string{"slowly", "at once", "slowly, without a reserve", "at once, without a reserve"} {
+func TestVolumeFillsWithoutLosingWrites(t *testing.T) {
+	t.Parallel()
+	ways := []string{"slowly", "at once, without a reserve", "at once", "slowly, without a reserve"}
+	for _, how := range sample.Pick(ways[:2], ways) {
 		t.Run(how, func(t *testing.T) {
 			var extra []string
 			if strings.Contains(how, "without") {

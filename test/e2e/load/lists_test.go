@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -64,7 +63,7 @@ func rawConn(c *fixture.TestCluster, member int, wrap func(net.Conn) net.Conn) *
 }
 
 // fillLists puts total bytes of values of 16 KiB each under "list/".
-func fillLists(c *fixture.TestCluster, ctx context.Context, total int64) {
+func fillLists(ctx context.Context, c *fixture.TestCluster, total int64) {
 	c.T.Helper()
 	const size = 16 << 10
 	cl := c.Dial(0)
@@ -79,20 +78,15 @@ func fillLists(c *fixture.TestCluster, ctx context.Context, total int64) {
 	})
 }
 
-// TestScorecardLargeListsLoseNoEvent covers scenario 16 of the scorecard: full lists in a loop on the port on which a thousand watchers wait for events.
-func TestScorecardLargeListsLoseNoEvent(t *testing.T) {
+// TestLargeListsLoseNoEvent: full lists in a loop on the port on which a thousand watchers wait for events.
+func TestLargeListsLoseNoEvent(t *testing.T) {
+	// Ten concurrent lists of 500 MB take 12 GB in the member, and half as much in this process.
 	size, lists := sample.Pick[int64](8<<20, 500<<20), sample.Pick(2, 10)
 	watchers, rate, lasts := sample.Pick(100, 1000), 200, sample.Pick(2*time.Second, time.Minute)
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
-	}
-	if n, err := strconv.ParseInt(os.Getenv("ROW16_BYTES"), 10, 64); err == nil {
-		size = n // ten lists of 500 MB under way take 12 GB of the member, and half as much of this process
-	}
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30))))
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	fillLists(c, ctx, size)
+	fillLists(ctx, c, size)
 
 	const clients = 10
 	var mu sync.Mutex
@@ -207,12 +201,9 @@ func (s slowly) Read(b []byte) (int, error) {
 	return s.Conn.Read(b[:min(len(b), 1024)])
 }
 
-// TestScorecardSlowReadersUseBoundedMemory covers scenario 17 of the scorecard: clients that request all keys and read only a kilobyte a second must not use more memory than the member's budget,
+// TestSlowReadersUseBoundedMemory: clients that request all keys and read only a kilobyte a second must not use more memory than the member's budget,
 // or block other clients. A client that reads as fast as it can gets one answer that is larger than the budget.
-func TestScorecardSlowReadersUseBoundedMemory(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-scorecard-load` runs it")
-	}
+func TestSlowReadersUseBoundedMemory(t *testing.T) {
 	for _, megabytes := range sample.Pick([]int64{16}, []int64{64, 1024}) { // within and above the budget
 		t.Run(fmt.Sprint(megabytes, "MB"), func(t *testing.T) { readListsSlowly(t, megabytes<<20, sample.Pick(4, 50)) })
 	}
@@ -222,21 +213,21 @@ func readListsSlowly(t *testing.T, size int64, readers int) {
 	c := fixture.WithClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30))))
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	fillLists(c, ctx, size)
+	fillLists(ctx, c, size)
 	// The table cache has a limit of its own, so fill it first.
 	if _, err := listOf(ctx, rawConn(c, 0, func(c net.Conn) net.Conn { return c }), "RangeStream"); !errors.Is(err, io.EOF) {
 		t.Fatal(err)
 	}
 	base := anonymous(t, c.Members[0].Process)
-	inPieces := slowReaders(c, ctx, readers, "RangeStream", base+8*size)
+	inPieces := slowReaders(ctx, c, readers, "RangeStream", base+8*size)
 	if inPieces.peak > base+512<<20 {
 		t.Errorf("RangeStream to %d slow readers took %d MB above the %d MB before", readers, (inPieces.peak-base)>>20, base>>20)
 	}
-	one := largestAnswer(c, ctx, base+4*size)
+	one := largestAnswer(ctx, c, base+4*size)
 	if allowed := size + size/5; size >= 1<<30 && one > base+allowed {
 		t.Errorf("one answer of %d MB took %d MB above the %d MB before", size>>20, (one-base)>>20, base>>20)
 	}
-	whole := slowReaders(c, ctx, readers, "Range", base+2048<<20+8*size) // the machine's other guests
+	whole := slowReaders(ctx, c, readers, "Range", base+2048<<20+8*size) // the machine's other guests
 	if budget := int64(512<<20) + max(size-256<<20, 0); whole.peak > base+budget {
 		t.Errorf("Range to %d slow readers took %d MB above the %d MB before", readers, (whole.peak-base)>>20, base>>20)
 	}
@@ -255,7 +246,7 @@ func readListsSlowly(t *testing.T, size int64, readers int) {
 }
 
 // largestAnswer asks for the whole list with one Range, reads it as fast as it can, and returns the peak of the member's memory.
-func largestAnswer(c *fixture.TestCluster, ctx context.Context, limit int64) (peak int64) {
+func largestAnswer(ctx context.Context, c *fixture.TestCluster, limit int64) (peak int64) {
 	c.T.Helper()
 	conn := rawConn(c, 0, func(c net.Conn) net.Conn { return c })
 	ended := make(chan error, 1)
@@ -290,7 +281,7 @@ type slowReading struct {
 
 // slowReaders lets readers ask the first member for the whole list with a call of KV and read a kilobyte a second for a while,
 // or until the member's memory passes limit.
-func slowReaders(c *fixture.TestCluster, ctx context.Context, readers int, call string, limit int64) slowReading {
+func slowReaders(ctx context.Context, c *fixture.TestCluster, readers int, call string, limit int64) slowReading {
 	t := c.T
 	t.Helper()
 	asking, stop := context.WithCancel(ctx)

@@ -150,9 +150,6 @@ func floods() []flood {
 // TestConnectionFloodsUseBoundedMemory: clients that open connections or streams and then send nothing must not use unlimited memory or descriptors, or block
 // other clients.
 func TestConnectionFloodsUseBoundedMemory(t *testing.T) {
-	if testing.Short() && !sample.Full() {
-		t.Skip("`make test-connection-floods` runs it")
-	}
 	var limit syscall.Rlimit
 	testkit.Check(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	limit.Cur = limit.Max
