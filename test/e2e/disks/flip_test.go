@@ -63,9 +63,13 @@ type flipSpan struct {
 // read, with an error; or it returns every acknowledged byte and the scrub names the file; or the bit has no meaning.
 func TestCorruptionIsNeverServed(t *testing.T) {
 	t.Parallel()
-	flips, rng := sample.Pick(30, 60), fixture.Random(t)
+	rng := fixture.Random(t)
 	c := fixture.WithClients(t, clustertest.New(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "200", "--snapshot-catchup-entries", "60", "--seal-scrub-bytes-per-second", "0")))
 	masters := []*flipMaster{makeFlipMaster(t, c, rng, "killed"), makeFlipMaster(t, c, rng, "stopped")}
+
+	// The gate flips one bit in each class of files of each master.
+	once := len(masters) * max(len(masters[0].classes), len(masters[1].classes))
+	flips := sample.Pick(once, max(once, 60))
 	outcomes := map[string]map[string]int{}
 	for i := range flips {
 		m := masters[i%len(masters)]
