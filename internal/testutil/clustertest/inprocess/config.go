@@ -2,6 +2,7 @@ package inprocess
 
 import (
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -31,7 +32,7 @@ func Address(t testing.TB) string {
 
 func newMember(t testing.TB, name string, c *config.Config) *Member {
 	t.Helper()
-	m := &Member{T: t, Config: c, Env: member.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name)}
+	m := &Member{T: t, Config: c, Env: member.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name), LogLevel: slog.LevelDebug}
 	c.Name, c.DataDir, c.Raft.Heartbeat = name, filepath.Join(m.Dir, "data"), heartbeat
 	m.Env.FS, m.Env.SegmentBytes = unsyncedFS{m.Env.FS}, segmentBytes
 	m.Env.UserConfigDir, m.Env.ServiceSocket, m.Env.TPM = "", "", ""

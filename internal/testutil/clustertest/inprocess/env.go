@@ -18,7 +18,7 @@ func (c *Clock) Now() time.Time { return time.Now().Add(time.Duration(c.offset.L
 func (c *Clock) Advance(d time.Duration) { c.offset.Add(int64(d)) }
 
 // unsyncedFS skips syncs, so that a busy disk cannot stall a member. A sync matters only if the
-// power fails, and tests simulate that with a file system of their own.
+// power fails, and tests simulate that with a Disk.
 type unsyncedFS struct{ vfs.FS }
 
 // Create implements vfs.FS.

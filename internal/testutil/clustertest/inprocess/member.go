@@ -7,6 +7,8 @@ package inprocess
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"strings"
@@ -21,20 +23,27 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// Member is a member or a Consul agent. Changes to Config, HCL and Env apply from its next start.
+// Member is a member or a Consul agent. Changes to Config, HCL, Env, Disk and LogLevel apply from
+// its next start.
 type Member struct {
 	Config *config.Config
 	HCL    string // if set, every start replaces Config with this Consul configuration
 	Env    member.Env
 	Dir    string // contains the data directory and the user's configuration directory
 
-	Log     *testkit.Log // since the latest start
-	History *testkit.Log // of all starts; its end is printed if the test fails
+	Disk  *Disk  // if set, replaces Env.FS; see NewCrashable
+	Relay *Relay // if set, carries the traffic from the member's peers
+
+	Log      *testkit.Log // since the latest start
+	History  *testkit.Log // of all starts; its end is printed if the test fails
+	LogLevel slog.Level   // debug by default
 
 	Node  *node.Node         // set while a member is running
 	Agent *consulagent.Agent // set while a Consul agent is running
 
 	T testing.TB // the test that owns the member
+
+	abandoned bool // an earlier run may still hold the member's ports
 }
 
 // service is what a member and a Consul agent have in common.
@@ -57,7 +66,7 @@ func (m *Member) running() service {
 
 func (m *Member) resetLog() {
 	m.Log = new(testkit.Log)
-	m.Env.Log = slog.New(slog.NewTextHandler(io.MultiWriter(m.Log, m.History), &slog.HandlerOptions{Level: slog.LevelDebug}))
+	m.Env.Log = slog.New(slog.NewTextHandler(io.MultiWriter(m.Log, m.History), &slog.HandlerOptions{Level: m.LogLevel}))
 }
 
 // TryLaunch is like Launch, but returns the error.
@@ -69,8 +78,15 @@ func (m *Member) TryLaunch() (err error) {
 	if m.HCL != "" {
 		m.parseHCL()
 	}
+	if m.Disk != nil {
+		m.Env.FS = m.Disk
+	}
+	if m.abandoned {
+		m.moveListeners()
+	}
 	m.resetLog()
 	m.T.Cleanup(m.Stop)
+
 	ctx, cancel := context.WithTimeout(m.T.Context(), testkit.Patience)
 	defer cancel()
 	c := *m.Config // a start fills in derived settings
@@ -91,17 +107,39 @@ func (m *Member) Launch() {
 	}
 }
 
-// AwaitReady waits until the member serves requests.
-func (m *Member) AwaitReady() {
+// ErrNotReady means that a member has neither become ready nor exited.
+var ErrNotReady = errors.New("not ready in time")
+
+// TryAwaitReady is like AwaitReady, but returns ErrNotReady or the reason for the member's exit.
+func (m *Member) TryAwaitReady() error {
 	m.T.Helper()
 	s := m.running()
 	select {
 	case <-s.Ready():
+		return nil
 	case <-s.Stopping():
-		m.T.Fatalf("%s exited with %v, want it to become ready", m.Config.Name, m.Wait())
+		return fmt.Errorf("exited: %w", m.Wait())
 	case <-time.After(testkit.Patience):
-		m.T.Fatalf("%s is not ready after %s", m.Config.Name, testkit.Patience)
+		return ErrNotReady
 	}
+}
+
+// AwaitReady waits until the member serves requests.
+func (m *Member) AwaitReady() {
+	m.T.Helper()
+	if err := m.TryAwaitReady(); err != nil {
+		m.T.Fatalf("waiting until %s is ready: %s", m.Config.Name, ErrorText(err))
+	}
+}
+
+// TryStart starts the member and waits until it is ready. Unlike Start, it returns the error, and
+// does not wait for the cluster to settle.
+func (m *Member) TryStart() error {
+	m.T.Helper()
+	if err := m.TryLaunch(); err != nil {
+		return err
+	}
+	return m.TryAwaitReady()
 }
 
 // Start starts the member and waits until it is ready. A cluster that has no other member has then
@@ -151,13 +189,15 @@ func (m *Member) WaitWithin(limit time.Duration) (err error) {
 }
 
 // Stop stops the member gracefully, if it is running.
-func (m *Member) Stop() { m.stop(false) }
+func (m *Member) Stop() { m.checkStop(m.stop(false)) }
+
+// TryStop is like Stop, but returns the error, which may be the reason for an earlier exit.
+func (m *Member) TryStop() error { return m.stop(false) }
 
 // Leave is like Stop, but a Consul agent leaves its cluster first.
-func (m *Member) Leave() { m.stop(true) }
+func (m *Member) Leave() { m.checkStop(m.stop(true)) }
 
-func (m *Member) stop(leave bool) {
-	var err error
+func (m *Member) stop(leave bool) (err error) {
 	switch {
 	case m.Agent != nil:
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -168,7 +208,12 @@ func (m *Member) stop(leave bool) {
 		defer cancel()
 		err = m.Node.Stop(ctx)
 	}
-	if m.Node, m.Agent = nil, nil; err != nil {
+	m.Node, m.Agent = nil, nil
+	return err
+}
+
+func (m *Member) checkStop(err error) {
+	if err != nil {
 		m.T.Errorf("stopping %s: %s", m.Config.Name, ErrorText(err))
 	}
 }
