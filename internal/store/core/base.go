@@ -231,7 +231,8 @@ func (b *base) allAcceptLargeRequests() bool {
 	if g.machine.FeatureLevel() >= state.LargeRequestLevel {
 		return true
 	}
-	if row, _, err := readUpgrade(g.machine); err == nil && row.Level == 0 && g.machine.LowestLevel() >= state.LargeRequestLevel {
+	lowest, row, _, err := readLevels(g.machine)
+	if err == nil && row.Level == 0 && lowest >= state.LargeRequestLevel {
 		return true // no downgrade is possible, and the level is about to be raised
 	}
 	b.log.Warn("rejected a request within --max-request-bytes because some members run, or could be downgraded to, an earlier version that does not accept this size; see `holdfast upgrade status`",

@@ -49,6 +49,16 @@ type Levels struct {
 	nextAt  time.Time             // time of the next check; used only by tick
 }
 
+// levelState is the part of the state machine that decides on the feature level. The applier can change
+// it between any two calls.
+type levelState interface {
+	Members() []state.Member
+	MemberLevel(id uint64) uint32
+	LowestLevel() uint32
+	Space(mvcc.SpaceID) *mvcc.Space
+	Engine() *storage.Engine
+}
+
 // Errors returned by FinishUpgrade.
 var (
 	errNoUpgrade          = fault.New(fault.Conflict, "there is no upgrade to finish")
@@ -108,14 +118,14 @@ func (l *Levels) planned(m *state.Machine) (Upgrade, error) {
 		}
 	}
 	row, _, err := readUpgrade(m)
-	if err == nil && len(u.Waiting) == 0 && row.Level == u.Level && row.Since != 0 {
+	if err == nil && len(u.Waiting) == 0 && row.Level >= u.Level && row.Since != 0 {
 		u.Until = time.UnixMilli(row.Since).Add(l.delay)
 	}
 	return u, err
 }
 
 // readUpgrade returns the upgrade row and its revision, which is 0 if the row does not exist.
-func readUpgrade(m *state.Machine) (row upgradeRow, revision int64, err error) {
+func readUpgrade(m levelState) (row upgradeRow, revision int64, err error) {
 	page, err := m.Space(mvcc.SpaceSystem).Read(m.Engine(), mvcc.Query{Span: storage.KeySpan([]byte(upgradeKey)), Limit: 1, NoCount: true})
 	if err != nil || len(page.KVs) == 0 {
 		return row, 0, err
@@ -124,6 +134,16 @@ func readUpgrade(m *state.Machine) (row upgradeRow, revision int64, err error) {
 		return row, 0, fmt.Errorf("core: decode key %s in the system space: %w", upgradeKey, err)
 	}
 	return row, page.KVs[0].ModRevision, nil
+}
+
+// readLevels is like readUpgrade, and also returns the highest level that all members support.
+//
+// A member writes the row before it publishes its level, so these are read in the opposite order. Both
+// could otherwise be applied in between, and the missing row would mean that no downgrade is possible.
+func readLevels(m levelState) (lowest uint32, row upgradeRow, revision int64, err error) {
+	lowest = m.LowestLevel()
+	row, revision, err = readUpgrade(m)
+	return lowest, row, revision, err
 }
 
 // writeUpgrade returns a transaction that writes the row if it has not changed since revision.
@@ -141,7 +161,7 @@ func writeUpgrade(row upgradeRow, revision int64) (*state.Txn, error) {
 }
 
 // mixed reports whether a member has published a lower feature level than this build's.
-func (l *Levels) mixed(m *state.Machine) bool {
+func (l *Levels) mixed(m levelState) bool {
 	for _, member := range m.Members() {
 		if known := m.MemberLevel(member.ID); known != 0 && known < l.highest {
 			return true
@@ -178,21 +198,22 @@ func (l *Levels) prepare(ctx context.Context) error {
 func (l *Levels) tick(now time.Time) {
 	g := l.acquire()
 	defer g.release()
-	m := g.machine
-	if m.FeatureLevel() >= l.highest || now.Before(l.nextAt) {
-		return
+	if g.machine.FeatureLevel() < l.highest && !now.Before(l.nextAt) {
+		l.advance(g.machine, now)
 	}
+}
 
-	// A member writes the row before it publishes its level, so these are read in the opposite order.
-	// Both could otherwise be applied in between, and the missing row would raise the level at once.
-	lowest := m.LowestLevel()
-	row, revision, err := readUpgrade(m)
+// advance proposes the next step toward this build's feature level, if a step is due.
+func (l *Levels) advance(m levelState, now time.Time) {
+	lowest, row, revision, err := readLevels(m)
 	if err != nil {
 		l.log.Error("failed to read the upgrade state", "error", err)
 		l.nextAt = now.Add(l.timeout)
 		return
 	}
-	known := row.Level == l.highest
+
+	// A member that has skipped this version writes the row for its own, higher level.
+	known := row.Level >= l.highest
 	next := upgradeRow{Level: l.highest}
 	switch {
 	case lowest < l.highest:

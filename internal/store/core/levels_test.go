@@ -107,6 +107,76 @@ func TestUpgradeUnderFormerLeader(t *testing.T) {
 	u.wait(24*time.Hour, state.MaxLevel)
 }
 
+// interleaved calls apply after the first read of the members' lowest level or of the upgrade row, and
+// before the second.
+type interleaved struct {
+	*state.Machine
+	reads int
+	apply func()
+}
+
+func (m *interleaved) read() {
+	m.reads++
+	if m.reads == 2 {
+		m.apply()
+	}
+}
+
+func (m *interleaved) LowestLevel() uint32 {
+	m.read()
+	return m.Machine.LowestLevel()
+}
+
+func (m *interleaved) Space(id mvcc.SpaceID) *mvcc.Space {
+	m.read()
+	return m.Machine.Space(id)
+}
+
+// publish publishes the level of a member, without the upgrade row and without a tick.
+func (u upgrading) publish(id uint64, level uint32) {
+	u.t.Helper()
+	_, err := u.propose(u.ctx, u.system, &state.MemberPublish{ID: id, Name: "x", FeatureLevel: level})
+	must(u.t, err)
+}
+
+func TestUpgradeBetweenTheReadsOfTheLeaderLeavesTimeToGoBack(t *testing.T) {
+	t.Parallel()
+	u := startUpgrading(t)
+	u.publish(testMember, state.StaticLevel)
+	u.publish(otherMember, state.StaticLevel)
+	g := u.acquire()
+	defer g.release()
+
+	u.Levels.advance(&interleaved{Machine: g.machine, apply: func() {
+		must(t, u.Publish(u.ctx, "a", nil))
+		u.publish(otherMember, state.MaxLevel)
+	}}, u.time.Now())
+
+	u.wait(0, state.StaticLevel)
+	u.wait(23*time.Hour, state.StaticLevel)
+	u.wait(2*time.Hour, state.MaxLevel)
+}
+
+func TestMemberThatSkipsTheVersionOfTheLeaderLeavesTimeToGoBack(t *testing.T) {
+	t.Parallel()
+	u := startUpgrading(t)
+	u.other(state.StaticLevel)
+	must(t, u.Publish(u.ctx, "a", nil))
+
+	g := u.acquire()
+	_, revision, err := readUpgrade(g.machine)
+	g.release()
+	must(t, err)
+	txn, err := writeUpgrade(upgradeRow{Level: state.MaxLevel + 1}, revision)
+	must(t, err)
+	_, err = u.propose(u.ctx, u.system, txn)
+	must(t, err)
+	u.other(state.MaxLevel + 1)
+
+	u.wait(23*time.Hour, state.StaticLevel)
+	u.wait(time.Hour, state.MaxLevel)
+}
+
 func TestFinishUpgrade(t *testing.T) {
 	t.Parallel()
 	u := startUpgrading(t)
