@@ -13,6 +13,7 @@ var ErrUndoEncrypted = fault.New(fault.Conflict, "a value cannot be decrypted")
 const (
 	MaxUndoChanges = 512
 	MaxUndoBytes   = 5 << 20 // of keys and values
+	MaxUndoParts   = 1 << 16
 )
 
 // UndoScope selects the keys of a request. The caller must be allowed to read all of them.
@@ -94,6 +95,8 @@ type UndoPage struct {
 	More bool      `json:"more"`
 	// After continues a list of deleted keys, whose pages can be empty although More is set.
 	After []byte `json:"after,omitempty"`
+	// Quotas lists the longer prefixes within the scope that have a quota. Only the first page has it.
+	Quotas [][]byte `json:"quotas,omitempty"`
 }
 
 // UndoKey is one version of an etcd key or of a Consul KV entry.
@@ -112,9 +115,20 @@ type UndoWrite struct {
 	UndoScope
 	Since   int64        `json:"since"` // a key that was written or deleted after this revision is skipped
 	Changes []UndoChange `json:"changes"`
-	// Planned is the logical size of all keys that the undo is going to write. If they do not fit into
-	// the store's quota, the request changes nothing.
-	Planned int64 `json:"planned,omitempty"`
+	// Revision is the oldest revision that the undo reads. The changes cause no compaction that discards
+	// it, and none at all if it is 0.
+	Revision int64 `json:"revision,omitempty"`
+	// Plan describes all changes of the undo, also in other scopes. If they do not fit into every quota,
+	// the request fails and changes nothing. A request without changes only checks the plan.
+	Plan []UndoPart `json:"plan,omitempty"`
+}
+
+// UndoPart adds up either writes or deletions of keys to which the same quotas apply.
+type UndoPart struct {
+	Key    []byte `json:"key"` // any of the keys
+	Delete bool   `json:"delete,omitempty"`
+	Keys   int64  `json:"keys"`
+	Bytes  int64  `json:"bytes"` // the logical size: each value, twice each key, and 64 bytes for each key
 }
 
 // UndoChange writes or deletes a key, if the key's revision is still Modified.
@@ -124,6 +138,11 @@ type UndoChange struct {
 	Flags    uint64 `json:"flags,omitempty,string"`
 	Delete   bool   `json:"delete,omitempty"`
 	Modified int64  `json:"modified"` // 0 if the key must not exist
+}
+
+// Part returns the part of a plan that has only c.
+func (c UndoChange) Part() UndoPart {
+	return UndoPart{Key: c.Key, Delete: c.Delete, Keys: 1, Bytes: int64(len(c.Value) + 2*len(c.Key) + 64)}
 }
 
 // UndoResult counts the outcomes of changes.

@@ -12,7 +12,6 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
 // batchBytes is the size of keys and values above which a change starts a new request.
@@ -32,13 +31,14 @@ type Job struct {
 
 	Then, Now Source
 	Since     int64 // a key that was written after this revision is skipped
+	Oldest    int64 // the oldest revision that Then or Now reads from the cluster
 
 	admintypes.UndoActions // deleted keys are always restored
 
 	Write    func(context.Context, admintypes.UndoWrite) (admintypes.UndoResult, error)
 	Progress func(keys int64) // called with the number of keys just compared
 
-	planned int64 // the size that Preview has found, until the first request has announced it
+	parts []admintypes.UndoPart // the sizes that Preview has found
 }
 
 // Differences counts the keys by what has happened to them.
@@ -63,18 +63,18 @@ type Plan struct {
 // may have meant to write.
 func (j *Job) Preview(ctx context.Context) (Plan, error) {
 	var plan Plan
-	j.planned = 0
+	j.parts = nil
 	for i, s := range j.Selectors {
-		matched, err := j.compare(ctx, i, &plan.Found, func(c admintypes.UndoChange) error {
+		var sizes tally
+		matched, err := j.compare(ctx, i, &plan.Found, func(c admintypes.UndoChange, quotas [][]byte) error {
 			plan.Writes++
-			if !c.Delete {
-				j.planned += mvcc.VersionBytes(c.Key, len(c.Value))
-			}
+			sizes.add(c, quotas)
 			return nil
 		})
 		if err != nil {
 			return Plan{}, err
 		}
+		j.parts = append(j.parts, sizes.parts...)
 		if !matched && !slices.Contains(plan.Unmatched, s) {
 			plan.Unmatched = append(plan.Unmatched, s)
 		}
@@ -85,9 +85,15 @@ func (j *Job) Preview(ctx context.Context) (Plan, error) {
 // Apply writes the differences back. After an error, the result omits the request that failed, which
 // may have been applied in part.
 func (j *Job) Apply(ctx context.Context) (total admintypes.UndoResult, err error) {
+	// Other writes may have used up the room while the caller waited for a confirmation.
+	if err := j.CheckSpace(ctx); err != nil {
+		return total, err
+	}
+
 	for i, s := range j.Selectors {
 		b := batch{job: j, total: &total, scope: j.Scope(s)}
-		if _, err := j.compare(ctx, i, new(Differences), func(c admintypes.UndoChange) error { return b.add(ctx, c) }); err != nil {
+		add := func(c admintypes.UndoChange, _ [][]byte) error { return b.add(ctx, c) }
+		if _, err := j.compare(ctx, i, new(Differences), add); err != nil {
 			return total, err
 		}
 		if err := b.flush(ctx); err != nil {
@@ -98,8 +104,9 @@ func (j *Job) Apply(ctx context.Context) (total admintypes.UndoResult, err error
 }
 
 // compare adds the keys that belong to the selector with index i to d, and calls change for each key
-// that must be written. It reports whether the selector has a key, including those of earlier selectors.
-func (j *Job) compare(ctx context.Context, i int, d *Differences, change func(admintypes.UndoChange) error) (matched bool, err error) {
+// that must be written, with the prefixes within the selector that have a quota. It reports whether the
+// selector has a key, including those of earlier selectors.
+func (j *Job) compare(ctx context.Context, i int, d *Differences, change func(c admintypes.UndoChange, quotas [][]byte) error) (matched bool, err error) {
 	s := j.Selectors[i]
 	earlier := cursor{source: j.Then, scope: j.Scope(s)}
 	current := cursor{source: j.Now, scope: j.Scope(s)}
@@ -124,7 +131,7 @@ func (j *Job) compare(ctx context.Context, i int, d *Differences, change func(ad
 		}
 
 		if c, wanted := j.classify(then, now, d); wanted {
-			if err := change(c); err != nil {
+			if err := change(c, current.quotas); err != nil {
 				return matched, err
 			}
 		}
@@ -185,6 +192,7 @@ type cursor struct {
 	after  []byte
 	keys   []admintypes.UndoKey // the rest of the current page
 	last   bool                 // no page follows
+	quotas [][]byte             // see UndoPage.Quotas
 }
 
 // peek returns the next key, or nil at the end.
@@ -195,6 +203,7 @@ func (c *cursor) peek(ctx context.Context) (*admintypes.UndoKey, error) {
 			return nil, err
 		}
 		c.keys, c.last = page.Keys, !page.More
+		c.quotas = append(c.quotas, page.Quotas...)
 	}
 	if len(c.keys) == 0 {
 		return nil, ctx.Err()
@@ -218,8 +227,11 @@ type batch struct {
 	bytes   int
 }
 
+// requestBytes returns what a change counts toward the limits of a request.
+func requestBytes(c admintypes.UndoChange) int { return len(c.Key) + len(c.Value) }
+
 func (b *batch) add(ctx context.Context, c admintypes.UndoChange) error {
-	size := len(c.Key) + len(c.Value)
+	size := requestBytes(c)
 	if size > admintypes.MaxUndoBytes {
 		b.total.TooLarge++
 		return nil
@@ -237,11 +249,10 @@ func (b *batch) flush(ctx context.Context) error {
 	if len(b.changes) == 0 {
 		return nil
 	}
-	r, err := b.job.Write(ctx, admintypes.UndoWrite{UndoScope: b.scope, Since: b.job.Since, Changes: b.changes, Planned: b.job.planned})
+	r, err := b.job.Write(ctx, admintypes.UndoWrite{UndoScope: b.scope, Since: b.job.Since, Changes: b.changes, Revision: b.job.Oldest})
 	if err != nil {
 		return err
 	}
-	b.job.planned = 0
 
 	b.total.Restored += r.Restored
 	b.total.Reverted += r.Reverted

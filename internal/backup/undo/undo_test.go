@@ -126,34 +126,3 @@ func TestRequestsStayWithinTheLimits(t *testing.T) {
 		t.Errorf("got requests with %v changes and %+v (%v), want %v and one value that is too large", sizes, done, err, want)
 	}
 }
-
-func TestFirstRequestAnnouncesTheSizeOfAllKeys(t *testing.T) {
-	t.Parallel()
-	value := make([]byte, batchBytes*2/3)
-	var announced []int64
-	j := Job{
-		Selectors: []Selector{{Key: "a/"}},
-		Then: func(context.Context, admintypes.UndoScope, []byte) (admintypes.UndoPage, error) {
-			return admintypes.UndoPage{Keys: []admintypes.UndoKey{{Key: []byte("a/1"), Value: value}, {Key: []byte("a/2"), Value: value}}}, nil
-		},
-		Now: func(context.Context, admintypes.UndoScope, []byte) (admintypes.UndoPage, error) {
-			return admintypes.UndoPage{}, nil
-		},
-		Write: func(_ context.Context, w admintypes.UndoWrite) (admintypes.UndoResult, error) {
-			announced = append(announced, w.Planned)
-			return admintypes.UndoResult{}, nil
-		},
-		Progress: func(int64) {},
-	}
-
-	if _, err := j.Preview(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := j.Apply(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-
-	if len(announced) != 2 || announced[0] < 2*int64(len(value)) || announced[1] != 0 {
-		t.Errorf("the requests announce %v bytes, want the size of both values and then 0", announced)
-	}
-}

@@ -230,6 +230,7 @@ func (u *undoCommand) preview(ctx context.Context, oldest int64) (err error) {
 		return err
 	}
 
+	u.job.Oldest = oldest
 	u.job.Now = u.keysAt(u.point.Current)
 	defer u.showProgress("compared").End()
 	if u.plan, err = u.job.Preview(ctx); err != nil {
@@ -262,7 +263,16 @@ func (u *undoCommand) finish(ctx context.Context) error {
 	case r.Planned == 0:
 		fmt.Fprintln(w, "There is nothing to write.")
 		return cmdutil.PrintIfJSON(u.cmd, r)
-	case u.dryRun:
+	}
+
+	u.job.Write = func(ctx context.Context, changes admintypes.UndoWrite) (admintypes.UndoResult, error) {
+		return api.WriteUndo.Call(ctx, u.members, changes)
+	}
+	if err := u.job.CheckSpace(ctx); err != nil {
+		fmt.Fprintln(w, "Nothing was changed.")
+		return errors.Join(u.printRemainder(w, err), cmdutil.PrintIfJSON(u.cmd, r))
+	}
+	if u.dryRun {
 		r.Finish = u.finishCommand()
 		fmt.Fprintf(w, "This dry run has changed nothing. To write, run:\n  %s\n", r.Finish)
 		return cmdutil.PrintIfJSON(u.cmd, r)
@@ -271,9 +281,6 @@ func (u *undoCommand) finish(ctx context.Context) error {
 		return err
 	}
 
-	u.job.Write = func(ctx context.Context, changes admintypes.UndoWrite) (admintypes.UndoResult, error) {
-		return api.WriteUndo.Call(ctx, u.members, changes)
-	}
 	p := u.showProgress("processed")
 	done, err := u.job.Apply(ctx)
 	p.End()
@@ -342,12 +349,18 @@ func (u *undoCommand) printWritten(w io.Writer, err error) error {
 	if err == nil && done.TooLarge == 0 {
 		return nil
 	}
+	if err == nil {
+		err = cmdutil.WithHint(fmt.Errorf("%s could not be written: the size exceeds a limit", countKeys(done.TooLarge)),
+			"if limits.max-request-bytes was lowered, raise it again. Read a value above 5 MiB from a drill, with `holdfast restore --drill`")
+	}
+	return u.printRemainder(w, err)
+}
+
+// printRemainder prints how to do the work that err has prevented, and returns the error of the command.
+func (u *undoCommand) printRemainder(w io.Writer, err error) error {
 	u.report.Finish = u.finishCommand()
 	fmt.Fprintf(w, "To finish, run:\n  %s\n", u.report.Finish)
 	switch {
-	case err == nil:
-		return cmdutil.WithHint(fmt.Errorf("%s could not be written: the size exceeds a limit", countKeys(done.TooLarge)),
-			"if limits.max-request-bytes was lowered, raise it again. Read a value above 5 MiB from a drill, with `holdfast restore --drill`")
 	case u.cmd.Context().Err() != nil:
 		return errors.New("interrupted: the undo is incomplete")
 	case strings.Contains(err.Error(), state.ErrNoSpace.Reason) && u.report.Source == "history":

@@ -189,7 +189,8 @@ func (k *keyspace) undelete(r *web.Request) (web.View, error) {
 
 	// Since also detects a key that was created and deleted again, whose last value is another one.
 	change := admintypes.UndoChange{Key: []byte(p.Name), Value: []byte(d.Last.Value), Flags: d.Last.Flags}
-	w := admintypes.UndoWrite{UndoScope: p.scope(true), Since: d.Revision, Changes: []admintypes.UndoChange{change}}
+	w := admintypes.UndoWrite{UndoScope: p.scope(true), Since: d.Revision, Revision: d.Last.At, Changes: []admintypes.UndoChange{change}}
+	w.Plan = []admintypes.UndoPart{change.Part()}
 	result, err := api.WriteUndo.Call(ctx, r.Cluster, w)
 	if err != nil && fault.From(err).Kind == fault.Unavailable {
 		err = fault.Advise(err, fault.From(err).WithHint("it is safe to try again, because a restore never overwrites a key"))

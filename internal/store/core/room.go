@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -73,7 +74,7 @@ func compactForStore(b *base, ctx context.Context, cost int64) error {
 	for {
 		var compaction *state.Compact
 		err := b.confirmRefusal(ctx, func() (err error) {
-			compaction, err = planStoreRoom(b, cost)
+			compaction, err = planStoreRoom(b, cost, keptRevision(ctx))
 			return err
 		})
 		if err != nil || compaction == nil {
@@ -87,8 +88,9 @@ func compactForStore(b *base, ctx context.Context, cost int64) error {
 	}
 }
 
-// planStoreRoom returns the compaction that a write needs, or nil if the write fits.
-func planStoreRoom(b *base, cost int64) (*state.Compact, error) {
+// planStoreRoom returns the compaction that a write needs, or nil if the write fits. The compaction
+// leaves the revision keep readable.
+func planStoreRoom(b *base, cost, keep int64) (*state.Compact, error) {
 	g := b.acquire()
 	defer g.release()
 	m, quota := g.machine, b.limits.QuotaBytes
@@ -109,6 +111,7 @@ func planStoreRoom(b *base, cost int64) (*state.Compact, error) {
 	if err != nil {
 		return nil, err
 	}
+	compaction.Revision = min(compaction.Revision, keep)
 	reclaimable, err := space.Reclaimable(m.Engine(), compaction.Revision)
 	if err != nil {
 		return nil, err
@@ -140,12 +143,13 @@ func isOvertaken(err error) bool {
 func (a *Alarms) Reclaimable() int64 {
 	g := a.acquire()
 	defer g.release()
-	return a.quota.reclaimable(g.machine, a.clock())
+	return a.quota.reclaimable(g.machine, a.clock(), math.MaxInt64)
 }
 
-// reclaimable returns 0 if the state cannot be read, because such history cannot give way either, and a
-// member with a corrupt state must still report its status.
-func (q *storeQuota) reclaimable(m *state.Machine, now time.Time) int64 {
+// reclaimable returns the size of the history that can give way while the revision keep stays readable.
+// It returns 0 if the state cannot be read, because such history cannot give way either, and a member
+// with a corrupt state must still report its status.
+func (q *storeQuota) reclaimable(m *state.Machine, now time.Time, keep int64) int64 {
 	if !q.onDemand {
 		return 0
 	}
@@ -153,7 +157,7 @@ func (q *storeQuota) reclaimable(m *state.Machine, now time.Time) int64 {
 	if err != nil {
 		return 0
 	}
-	size, err := m.Space(mvcc.SpaceEtcd).Reclaimable(m.Engine(), compaction.Revision)
+	size, err := m.Space(mvcc.SpaceEtcd).Reclaimable(m.Engine(), min(compaction.Revision, keep))
 	if err != nil {
 		return 0
 	}

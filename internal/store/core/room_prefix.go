@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"math"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/wait"
@@ -26,6 +27,7 @@ const (
 // roomRequest stands for the writes that wait for room below one prefix.
 type roomRequest struct {
 	size int64         // of the smallest write, which a write that can never fit must not hold up
+	keep int64         // the lowest keptRevision of the writes
 	done chan struct{} // closed once retry is set
 	// retry is false if the prefix remains full.
 	retry bool
@@ -41,10 +43,11 @@ type shortfall struct {
 func (s *meters) awaitRoom(ctx context.Context, x *meter, size int64) bool {
 	s.mu.Lock()
 	if x.wanted == nil {
-		x.wanted = &roomRequest{size: size, done: make(chan struct{})}
+		x.wanted = &roomRequest{size: size, keep: math.MaxInt64, done: make(chan struct{})}
 	}
 	request := x.wanted
 	request.size = min(request.size, size)
+	request.keep = min(request.keep, keptRevision(ctx))
 	s.mu.Unlock()
 
 	wait.Signal(s.wake)
@@ -82,12 +85,13 @@ func (p *Prefixes) serveRoom(ctx context.Context, x *meter) (err error) {
 	}
 
 	defer close(request.done)
-	request.retry, err = p.makeRoom(ctx, x, request.size)
+	request.retry, err = p.makeRoom(ctx, x, request.size, request.keep)
 	return err
 }
 
-// makeRoom reports whether a write of the given size should try again.
-func (p *Prefixes) makeRoom(ctx context.Context, x *meter, size int64) (bool, error) {
+// makeRoom reports whether a write of the given size should try again. It leaves the revision keep
+// readable.
+func (p *Prefixes) makeRoom(ctx context.Context, x *meter, size, keep int64) (bool, error) {
 	if err := p.measure(ctx, x); err != nil { // The meter is too high after any compaction.
 		return false, err
 	}
@@ -100,7 +104,7 @@ func (p *Prefixes) makeRoom(ctx context.Context, x *meter, size int64) (bool, er
 		return false, nil
 	}
 
-	compaction, history, err := p.scanOldHistory(ctx, x)
+	compaction, history, err := p.scanOldHistory(ctx, x, keep)
 	if err != nil {
 		return false, err
 	}
@@ -132,7 +136,7 @@ func (p *Prefixes) IsFull(ctx context.Context, space mvcc.SpaceID, key []byte) (
 		}
 
 		// Old history would give way to the write.
-		_, history, err := p.scanOldHistory(ctx, x)
+		_, history, err := p.scanOldHistory(ctx, x, math.MaxInt64)
 		if err != nil {
 			return false, err
 		}
@@ -143,19 +147,25 @@ func (p *Prefixes) IsFull(ctx context.Context, space mvcc.SpaceID, key []byte) (
 	return false, nil
 }
 
-// scanOldHistory returns the widest compaction that the quota of a prefix may ask for, and the history
-// below the prefix that it would free.
-func (p *Prefixes) scanOldHistory(ctx context.Context, x *meter) (compaction *state.Compact, history historySizes, err error) {
+// oldHistory returns the widest compaction that the quota of a prefix may ask for while the revision keep
+// stays readable, and an empty sum for the history that it would free.
+func oldHistory(m *state.Machine, space mvcc.SpaceID, now time.Time, keep int64) (compaction *state.Compact, history historySizes, err error) {
+	compaction, err = widestCompaction(m, space, now)
+	if err != nil || m.ReadOnly() != nil {
+		return compaction, history, err
+	}
+
+	// The time marks are replicated, so they outlast restarts and leaders. Without a mark, old is 0.
+	old, _, err := revisionAt(m, space, now.Add(-prefixRetention))
+	history.after = max(m.Space(space).CompactRevision(), 0)
+	history.until = min(old, compaction.Revision, keep)
+	return compaction, history, err
+}
+
+// scanOldHistory is like oldHistory, but adds up the history below the prefix of x.
+func (p *Prefixes) scanOldHistory(ctx context.Context, x *meter, keep int64) (compaction *state.Compact, history historySizes, err error) {
 	err = p.readStale(p.system, func(m *state.Machine, _ policy.Principal) (err error) {
-		now := p.clock()
-		compaction, err = widestCompaction(m, x.space, now)
-		if err != nil || m.ReadOnly() != nil {
-			return err
-		}
-		// The time marks are replicated, so they outlast restarts and leaders. Without a mark, old is 0.
-		old, _, err := revisionAt(m, x.space, now.Add(-prefixRetention))
-		history.after = max(m.Space(x.space).CompactRevision(), 0)
-		history.until = min(old, compaction.Revision)
+		compaction, history, err = oldHistory(m, x.space, p.clock(), keep)
 		return err
 	})
 

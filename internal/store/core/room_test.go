@@ -1,7 +1,6 @@
 package core
 
 import (
-	"context"
 	"fmt"
 	"sync"
 	"testing"
@@ -41,6 +40,13 @@ func (m *member) fillWithKeys() {
 		}
 	}
 	m.t.Fatal("the quota has refused no write")
+}
+
+// keepMeasuring runs Prefixes.Measure until the test ends.
+func (m *member) keepMeasuring() {
+	var measuring sync.WaitGroup
+	measuring.Go(func() { m.Prefixes.Measure(m.ctx) })
+	m.t.Cleanup(measuring.Wait)
 }
 
 func (m *member) etcdSpace() mvcc.Metrics {
@@ -186,11 +192,7 @@ func TestOnlyOldHistoryGivesWayToTheQuotaOfAPrefix(t *testing.T) {
 	t.Parallel()
 	m := start(t, serverDefaults)
 	m.limit(mvcc.SpaceEtcd, "a/", 22_000)
-	ctx, cancel := context.WithCancel(m.ctx)
-	var measuring sync.WaitGroup
-	measuring.Go(func() { m.Prefixes.Measure(ctx) })
-	defer measuring.Wait()
-	defer cancel()
+	m.keepMeasuring()
 
 	m.rewrite("a/k", 10)
 	old := m.Header(mvcc.SpaceEtcd).Revision
@@ -307,7 +309,7 @@ func TestUndoWritesIntoAStoreThatIsFullOfHistory(t *testing.T) {
 	m.mustHold(deleted - 1)
 
 	change := admintypes.UndoChange{Key: []byte("a/k"), Value: make([]byte, 4000)}
-	result, err := UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, admintypes.UndoWrite{UndoScope: undoScope("a/"), Since: deleted, Changes: []admintypes.UndoChange{change}})
+	result, err := UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, admintypes.UndoWrite{UndoScope: undoScope("a/"), Since: deleted, Revision: deleted - 1, Changes: []admintypes.UndoChange{change}})
 	if err != nil || result.Restored != 1 {
 		t.Errorf("got %+v (%v), want one restored key", result, err)
 	}
@@ -323,7 +325,8 @@ func TestUndoThatCannotFinishLeavesRoomForItsHistory(t *testing.T) {
 	m.mustHold(deleted - 1)
 
 	first := admintypes.UndoChange{Key: []byte("a/00"), Value: make([]byte, 1000)}
-	w := admintypes.UndoWrite{UndoScope: undoScope("a/"), Since: deleted, Changes: []admintypes.UndoChange{first}, Planned: 55_000}
+	w := admintypes.UndoWrite{UndoScope: undoScope("a/"), Since: deleted, Revision: deleted - 1, Changes: []admintypes.UndoChange{first}}
+	w.Plan = []admintypes.UndoPart{{Key: first.Key, Keys: 55, Bytes: 55_000}}
 	result, err := UndoOf(m.Core).Write(m.ctx, m.anon, mvcc.SpaceEtcd, w)
 
 	want(t, err, state.ErrNoSpace)

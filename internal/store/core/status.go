@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"fmt"
+	"math"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -38,7 +39,7 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 	if s.Upgrade, err = c.Levels.planned(m); err != nil {
 		return Status{}, err
 	}
-	s.Reclaimable = c.quota.reclaimable(m, c.clock())
+	s.Reclaimable = c.quota.reclaimable(m, c.clock(), math.MaxInt64)
 	// Include data that is only in memory, because this size is compared with the quota.
 	s.DBSize = max(m.Engine().DiskBytes(), space.Bytes())
 	if raft.Leader == 0 {

@@ -97,6 +97,9 @@ func (u Undo) Read(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 		page, err = ReadUndoPage(m, from, space, q)
 		return err
 	})
+	if err == nil && len(q.After) == 0 {
+		page.Quotas = u.quotasWithin(space, q.UndoScope)
+	}
 	if err == nil { // the caller chooses After, so every page is audited
 		u.c.noteRead(who, space, scopeSpan(q.UndoScope))
 	}
@@ -159,6 +162,9 @@ func (u Undo) Write(ctx context.Context, who policy.Principal, space mvcc.SpaceI
 		}
 		previous = c.Key
 	}
+	if !validPlan(w.Plan) {
+		return r, errUndoPlan
+	}
 
 	// A comparison in a transaction cannot see that a key was created and deleted again.
 	var unchanged []admintypes.UndoChange
@@ -186,10 +192,16 @@ func (u Undo) Write(ctx context.Context, who policy.Principal, space mvcc.SpaceI
 	}
 	r.Conflicts = int64(len(w.Changes) - len(unchanged))
 
+	plan := w.Plan
+	if len(plan) == 0 && w.Revision <= 0 { // A command of 1.0.0-rc.3 announces neither.
+		plan = planOf(unchanged)
+	}
+	if err := u.checkPlan(ctx, who, space, plan, w.Revision); err != nil {
+		return r, err
+	}
+
+	ctx = keepHistory(ctx, w.Revision)
 	if space == mvcc.SpaceEtcd {
-		if err := u.checkPlan(w.Planned); err != nil {
-			return r, err
-		}
 		err = u.writeEtcd(ctx, who, unchanged, &r)
 		return r, err
 	}
@@ -220,7 +232,8 @@ func (u Undo) writeEtcd(ctx context.Context, who policy.Principal, changes []adm
 
 	var (
 		writers sync.WaitGroup
-		mu      sync.Mutex // guards r and failure
+		mu      sync.Mutex // guards r, refused and failure
+		refused []admintypes.UndoChange
 		failure error
 	)
 	slots := make(chan struct{}, undoWriters)
@@ -239,11 +252,26 @@ func (u Undo) writeEtcd(ctx context.Context, who policy.Principal, changes []adm
 
 			mu.Lock()
 			defer mu.Unlock()
+			if errors.Is(err, state.ErrNoSpace) {
+				refused = append(refused, c)
+				return
+			}
 			failure = cmp.Or(failure, countOutcome(changes[i:i+1], err, r))
 		})
 	}
 	writers.Wait()
-	return failure
+	if failure != nil {
+		return failure
+	}
+
+	// A write counts twice toward the quota of a prefix from its apply until its writer has woken up. A
+	// change that fits can therefore be refused while others are in flight.
+	for i, c := range refused {
+		if err := countOutcome(refused[i:i+1], u.commitEtcd(ctx, who, c), r); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // writeConsul writes changes in one transaction. If an entry has changed or the transaction is too
@@ -317,31 +345,11 @@ func (u Undo) commitEtcd(ctx context.Context, who policy.Principal, c admintypes
 	return err
 }
 
-// checkPlan refuses an undo that would stop halfway. The store would then be full, and the next write
-// of any application would compact the history that has the remaining keys.
-func (u Undo) checkPlan(size int64) error {
-	quota := u.c.limits.QuotaBytes
-	if quota < 0 || size <= 0 {
-		return nil
-	}
-	if err := u.checkRoom(min(size, quota)); err != nil {
-		return err
-	}
-
-	g := u.c.acquire()
-	defer g.release()
-	kept := g.machine.Space(mvcc.SpaceEtcd).Bytes() - u.c.quota.reclaimable(g.machine, u.c.clock())
-	if kept+size > quota {
-		return state.ErrNoSpace.WithHint("the keys do not fit beside the history that the undo reads; raise limits.quota-bytes to at least %d", kept+size+quota/20)
-	}
-	return nil
-}
-
 // checkRoom keeps an undo from filling the store, which would stop the writes of all applications.
 func (u Undo) checkRoom(cost int64) error {
 	g := u.c.acquire()
 	defer g.release()
-	if quota := u.c.limits.QuotaBytes; quota >= 0 && cost > 0 && u.c.quota.counted(g.machine)+cost > quota-quota/20 {
+	if quota := u.c.limits.QuotaBytes; quota >= 0 && cost > 0 && u.c.quota.counted(g.machine)+cost > quota-quota/undoSpareShare {
 		return state.ErrNoSpace.WithHint("an undo leaves 5%% of the store's quota to other applications; raise limits.quota-bytes")
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -73,6 +74,22 @@ func widestCompaction(m *state.Machine, space mvcc.SpaceID, now time.Time) (*sta
 		compaction.Guarded, compaction.Holds = true, row
 	}
 	return compaction, nil
+}
+
+type keptRevisionKey struct{}
+
+// keepHistory returns a context whose writes cause no compaction that discards a revision. Unlike a
+// hold, it does not restrict the writes of others, so it needs no permission.
+func keepHistory(ctx context.Context, revision int64) context.Context {
+	return context.WithValue(ctx, keptRevisionKey{}, max(revision, 0))
+}
+
+// keptRevision returns the highest revision at which a write with ctx may compact.
+func keptRevision(ctx context.Context) int64 {
+	if revision, ok := ctx.Value(keptRevisionKey{}).(int64); ok {
+		return revision
+	}
+	return math.MaxInt64
 }
 
 // Hold starts, renews or ends a hold. It returns mvcc.ErrCompacted if the revision is already lost.

@@ -56,6 +56,9 @@ type sealer interface {
 	open(body, path []byte) ([]byte, error)
 }
 
+// maxSealOverhead is the most that a sealer adds to a value. Secretbox has the longest nonce.
+const maxSealOverhead = boxNonce + secretbox.Overhead
+
 // Decryption errors. The messages match kube-apiserver's messages exactly, so that operators can
 // search for the text.
 var (

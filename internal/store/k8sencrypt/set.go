@@ -112,6 +112,16 @@ func (s *Set) Encrypt(rand io.Reader, key, plain []byte) ([]byte, error) {
 	return append(append(make([]byte, 0, len(prefix)+len(body)), prefix...), body...), nil
 }
 
+// Overhead returns an upper bound on the bytes that Encrypt adds to a value.
+func (s *Set) Overhead() (most int) {
+	for _, list := range s.rules {
+		if len(list) > 0 && list[0].kind != kindIdentity {
+			most = max(most, len(list[0].kind.prefix()+list[0].keys[0].name+":")+maxSealOverhead)
+		}
+	}
+	return most
+}
+
 // Decrypt returns the plaintext of a stored value. It tries every provider whose prefix matches, in
 // order. If stale is true, Encrypt would now use a different provider or key. Errors are faults
 // whose reasons are kube-apiserver's error messages.
