@@ -2954,6 +2954,14 @@ components:
         after: {type: string, format: byte, description: 'After continues a list of deleted keys, whose pages can be empty although More is set.'}
         keys: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UndoKey'}}
         more: {type: boolean}
+        quotas: {type: array, description: Quotas lists the longer prefixes within the scope that have a quota. Only the first page has it., items: {type: string, format: byte}}
+    admin.UndoPart:
+      type: object
+      properties:
+        bytes: {type: integer, format: int64, description: 'the logical size: each value, twice each key, and 64 bytes for each key.'}
+        delete: {type: boolean}
+        key: {type: string, format: byte, nullable: true, description: any of the keys.}
+        keys: {type: integer, format: int64}
     admin.UndoPoint:
       type: object
       required: [cluster, keyspace, revision, current]
@@ -2998,8 +3006,9 @@ components:
         changes: {type: array, nullable: true, items: {$ref: '#/components/schemas/admin.UndoChange'}}
         exact: {type: boolean, description: selects only the key that equals Prefix.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
-        planned: {type: integer, format: int64, description: 'Planned is the logical size of all keys that the undo is going to write. If they do not fit into the store''s quota, the request changes nothing.'}
+        plan: {type: array, description: 'Plan describes all changes of the undo, also in other scopes. If they do not fit into every quota, the request fails and changes nothing. A request without changes only checks the plan.', items: {$ref: '#/components/schemas/admin.UndoPart'}}
         prefix: {type: string, format: byte}
+        revision: {type: integer, format: int64, description: 'Revision is the oldest revision that the undo reads. The changes cause no compaction that discards it, and none at all if it is 0.'}
         since: {type: integer, format: int64, description: a key that was written or deleted after this revision is skipped.}
     admin.UpgradeInfo:
       type: object
