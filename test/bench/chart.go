@@ -12,8 +12,11 @@ import (
 // chart returns the SVG image of the results, and its name in the directory of the page. The image
 // is empty unless its workloads were measured on both servers.
 func (r *results) chart() (file, image string) {
-	if r.Long {
+	switch {
+	case r.Long:
 		return "store-size.svg", r.sizeChart()
+	case r.Confined:
+		return "", ""
 	}
 	return "leader-death.svg", r.faultChart()
 }

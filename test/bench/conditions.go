@@ -3,12 +3,10 @@ package main
 import (
 	"bufio"
 	"context"
-	"crypto/sha256"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -24,37 +22,21 @@ func output(ctx context.Context, name string, args ...string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// commit describes the working tree. Changes to pages and results do not affect a measurement.
+// commit describes the working tree. Changes to pages do not affect a measurement.
 func commit(ctx context.Context) string {
 	text := "commit " + output(ctx, "git", "rev-parse", "--short=12", "HEAD")
-	if output(ctx, "git", "status", "--porcelain", "--untracked-files=no", "--", ":/", ":/!docs", ":/!*.md", ":!benchmarks*.json") != "" {
+	if output(ctx, "git", "status", "--porcelain", "--untracked-files=no", "--", ":/", ":/!docs", ":/!*.md") != "" {
 		text += " with local changes"
 	}
 	return text
 }
 
-// codeDigest identifies the code that a run measures: the product and the definitions of the
-// workloads and their rivals. Commits of tests, pages and results do not change it.
-func codeDigest(ctx context.Context, root string) (string, error) {
-	list, err := exec.CommandContext(ctx, "git", "-C", root, "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--",
-		"cmd", "internal", "go.mod", "go.sum", "test/bench/workloads.go", "test/bench/go.mod",
-		":!*_test.go", ":!*/testdata/*", ":!*.md", ":!internal/testutil").Output()
-	if err != nil {
-		return "", fmt.Errorf("listing the source files with git: %w", err)
-	}
-	digest := sha256.New()
-	for _, name := range slices.Sorted(strings.FieldsFuncSeq(string(list), func(r rune) bool { return r == 0 })) {
-		fmt.Fprintf(digest, "%s %x\n", name, sha256.Sum256([]byte(read(filepath.Join(root, name)))))
-	}
-	return fmt.Sprintf("%.8x", digest.Sum(nil)), nil
-}
-
 // conditions describes the machine, the programs and the options of the run.
 func (b *bench) conditions(ctx context.Context) [][2]string {
 	etcd := output(ctx, b.etcd, "--version")
-	command := "`make " + b.results.target() + "`"
+	command := "`" + b.results.command() + "`"
 	flag.Visit(func(f *flag.Flag) {
-		if !slices.Contains([]string{"binary", "etcd", "dir", "write", "long", "baseline"}, f.Name) { // local paths are not published
+		if !slices.Contains([]string{"binary", "etcd", "dir", "long", "confine", "baseline"}, f.Name) { // local paths are not published
 			command += fmt.Sprintf(", `-%s %s`", f.Name, f.Value)
 		}
 	})

@@ -4,10 +4,18 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	sizes "holdfast.dev/holdfast/internal/testutil/sample"
 )
 
+// guaranteedRows selects the workloads that the guarantee about overload covers.
+const guaranteedRows = "busy-idle,busy-backlog,busy-lists,busy-logins,consul-busy-*"
+
+// guaranteeRounds returns the number of rounds in `make verify`, or in `make search`.
+func guaranteeRounds() int { return sizes.Pick(1, overloadRounds) }
+
 // guarantee returns the figures for the overload scenario of the reliability page, in the form that
-// `make verify` records. It judges only the limits that need no rival.
+// `make verify` reports. It judges only the limits that need no rival.
 func (r *results) guarantee() string {
 	var w strings.Builder
 	var all rounds

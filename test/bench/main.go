@@ -31,36 +31,45 @@ const timeLimit = 19*time.Minute + 40*time.Second
 // Without -rounds, the overload workloads have overloadRounds rounds.
 const overloadRounds = 3
 
+// leastRounds is the number of rounds that the published figures need, except in a long run.
+const leastRounds = 3
+
+// The sizes of a complete long run.
+const (
+	defaultKeys            = 10_000_000
+	defaultCompactInterval = 5 * time.Minute
+)
+
 // workloadTimeout ends a standard workload that hangs.
 const workloadTimeout = 4 * time.Minute
 
 type options struct {
-	binary, etcd, dir, write, from string
-	baseline, servers, rows        string
-	rounds, keys                   int
-	scale                          float64
-	compactInterval                time.Duration
-	profile, fleet                 string
-	long, alone, confine           bool
+	binary, etcd, dir       string
+	baseline, servers, rows string
+	rounds, keys            int
+	scale                   float64
+	compactInterval         time.Duration
+	profile, fleet          string
+	long, alone, confine    bool
+	guarantee               bool
 }
 
 func main() {
 	var o options
-	flag.StringVar(&o.binary, "binary", "", "path to the holdfast binary (required unless -from is given)")
+	flag.StringVar(&o.binary, "binary", "", "path to the holdfast binary (required)")
 	flag.StringVar(&o.etcd, "etcd", "", "path to an etcd binary (default: build etcd from its Go module)")
 	flag.StringVar(&o.dir, "dir", "", "parent of the data directories (default: the directory for temporary files)")
-	flag.StringVar(&o.write, "write", "", "update this page and its chart, and the JSON file of samples; rounds of the same code accumulate")
-	flag.StringVar(&o.from, "from", "", "read the samples from this JSON file instead of measuring")
 	flag.StringVar(&o.baseline, "baseline", "", "compare with this holdfast binary instead of etcd and Consul")
 	flag.StringVar(&o.servers, "servers", "", "measure only these servers, from "+strings.Join(serverNames, ", "))
 	flag.StringVar(&o.rows, "rows", "", "comma-separated names of the workloads to run, which may contain * (default: all)")
 	flag.IntVar(&o.rounds, "rounds", 0, "number of rounds, without a time limit (default 5, 3 for overload, or 1 with -long)")
 	flag.Float64Var(&o.scale, "scale", 1, "multiply the length of every measurement by this factor")
 	flag.BoolVar(&o.long, "long", false, "run the long workloads instead of the standard workloads")
-	flag.IntVar(&o.keys, "keys", 10_000_000, "with -long, the number of keys in the largest store")
-	flag.DurationVar(&o.compactInterval, "compact-interval", 5*time.Minute, "with -long, the time between compactions in the Kubernetes mix")
+	flag.IntVar(&o.keys, "keys", defaultKeys, "with -long, the number of keys in the largest store")
+	flag.DurationVar(&o.compactInterval, "compact-interval", defaultCompactInterval, "with -long, the time between compactions in the Kubernetes mix")
 	flag.BoolVar(&o.alone, "alone", false, "with -rows, omit the earlier workloads that fill the store")
 	flag.BoolVar(&o.confine, "confine", false, "run only the overload workloads, with one CPU and 512 MiB for each member")
+	flag.BoolVar(&o.guarantee, "guarantee", false, "check the guarantee about overload, on Holdfast alone")
 	flag.StringVar(&o.profile, "profile", "", "save CPU profiles of Holdfast's leader under overload of the etcd API in this directory")
 	flag.StringVar(&o.fleet, "fleet", "", "send the load that this JSON describes (the benchmark starts itself with this flag)")
 	flag.Parse()
@@ -78,43 +87,57 @@ type bench struct {
 	restoredPort        int                    // the peer port that they record
 	kept                map[[2]string]*cluster // stopped between rounds, by first workload and server
 	work, tool, etcdutl string
-	raw                 string // the file that receives the results after every turn
+	root                string // of the repository
+	saved               string // the name, without an extension, under which every turn saves the results
 	results             results
 	errs                []error // of the measurements that did not complete
 }
 
-func run(ctx context.Context, o options) (err error) {
+func run(ctx context.Context, o options) error {
 	if o.fleet != "" {
 		return runFleet(ctx, o.fleet)
 	}
-	b := &bench{options: o, restored: map[int]string{}, kept: map[[2]string]*cluster{}, results: results{Long: o.long}}
+
+	b := &bench{options: o, restored: map[int]string{}, kept: map[[2]string]*cluster{}}
+	b.results = results{Long: o.long, Confined: o.confine}
 	if o.long {
 		b.results.Keys, b.results.CompactInterval = o.keys, o.compactInterval
 	}
-	if o.from != "" {
-		b.results, err = load(o.from)
-	} else {
-		err = b.measureAll(ctx)
-	}
-	if err != nil {
+	if err := b.measureAll(ctx); err != nil {
 		return err
 	}
-	fmt.Print(b.results.details(), b.results.guarantee())
-	if o.write != "" {
-		err = b.publish()
+
+	fmt.Print(b.results.report())
+	if o.guarantee {
+		fmt.Print(b.results.guarantee())
+	}
+	fmt.Printf("\nThe report is in %s.md, and the rounds are in %[1]s.json.\n", b.saved)
+
+	outcome, err := b.publish()
+	if err == nil {
+		fmt.Println(outcome)
 	}
 	return errors.Join(append(b.errs, err)...)
 }
 
 // validate checks the options, and fills in the defaults that depend on other options.
 func (o *options) validate() error {
+	if o.guarantee {
+		if o.long || o.confine || o.rows != "" || o.servers != "" || o.baseline != "" {
+			return errors.New("-guarantee cannot be combined with -long, -confine, -rows, -servers or -baseline")
+		}
+		o.rows, o.servers = guaranteedRows, holdfast
+		o.rounds = cmp.Or(o.rounds, guaranteeRounds())
+	}
 	if o.long {
 		o.rounds = cmp.Or(o.rounds, 1)
 	}
 	if o.baseline != "" {
 		o.servers = cmp.Or(o.servers, baseline+","+holdfast)
 	}
-	o.rounds, o.servers = cmp.Or(o.rounds, 5), cmp.Or(o.servers, strings.Join([]string{floor, etcdPlain, etcdMTLS, consul, holdfast}, ","))
+	o.rounds = cmp.Or(o.rounds, 5)
+	o.servers = cmp.Or(o.servers, strings.Join(defaultServers, ","))
+
 	for server := range strings.SplitSeq(o.servers, ",") {
 		if !slices.Contains(serverNames, server) {
 			return fmt.Errorf("-servers: unknown server %q; the servers are %s", server, strings.Join(serverNames, ", "))
@@ -125,8 +148,6 @@ func (o *options) validate() error {
 		return errors.New("-binary is required")
 	case o.baseline == "" && strings.Contains(o.servers, baseline):
 		return errors.New("the server baseline requires -baseline")
-	case o.write != "" && (o.baseline != "" || o.alone || o.scale != 1 || o.profile != ""):
-		return errors.New("-write cannot be combined with -baseline, -alone, -scale or -profile")
 	case o.confine && o.long:
 		return errors.New("-confine cannot be combined with -long")
 	case o.rounds < 0 || !(o.scale > 0) || o.keys < 1 || o.compactInterval <= 0:
@@ -141,8 +162,7 @@ func (b *bench) measureAll(ctx context.Context) error {
 	if err := b.validate(); err != nil {
 		return err
 	}
-	groups := slices.DeleteFunc(b.results.groups(), func(g group) bool { return g[0].confined != b.confine })
-	groups, err := selectGroups(groups, b.rows, b.alone)
+	groups, err := selectGroups(b.results.groups(), b.rows, b.alone)
 	if err != nil {
 		return err
 	}
@@ -156,15 +176,10 @@ func (b *bench) measureAll(ctx context.Context) error {
 			c.t.Close()
 		}
 	}()
-	code, err := codeDigest(ctx, clustertest.Root(&scope))
-	if err != nil && b.write != "" {
-		return err
-	}
-	b.results.Runs = []runInfo{{Started: begin.UTC().Format(time.RFC3339), Code: code, Shortened: b.scale < 1}}
-	info := &b.results.Runs[0]
+
 	groups = b.runnable(ctx, groups)
 	conditions, beside, servers := b.conditions(ctx), watchOthers(), strings.Split(b.servers, ",")
-	fmt.Fprintln(os.Stderr, "Saving the samples in", b.raw)
+	fmt.Fprintln(os.Stderr, "Saving the rounds in", b.saved+".json")
 	for stage := range 3 {
 		staged := slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g[0].stage() != stage })
 		var took time.Duration // by the previous round
@@ -173,13 +188,13 @@ func (b *bench) measureAll(ctx context.Context) error {
 				break
 			}
 			start := time.Now()
-			info.Rounds = max(info.Rounds, round)
+			b.results.Rounds = max(b.results.Rounds, round)
 			for _, g := range staged {
 				for _, server := range servers {
 					b.turn(ctx, g, server, round)
-					info.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(info.Rounds)},
+					b.results.Conditions = append(slices.Clip(conditions), [2]string{"rounds", strconv.Itoa(b.results.Rounds)},
 						[2]string{"duration", time.Since(begin).Round(time.Second).String()}, [2]string{"other processes", beside.words()})
-					if err := cmp.Or(b.results.save(b.raw), ctx.Err()); err != nil {
+					if err := cmp.Or(b.results.save(b.saved), ctx.Err()); err != nil {
 						return err
 					}
 				}
@@ -208,7 +223,7 @@ func (b *bench) runnable(ctx context.Context, groups []group) []group {
 				return false
 			}
 			fmt.Fprintf(os.Stderr, "Skipping %s, because %s.\n", w.name, reason)
-			b.results.Samples = append(b.results.Samples, sample{Run: b.results.Runs[0].Started, Workload: w.name, Server: holdfast, Problem: "was skipped, because " + reason})
+			b.results.Samples = append(b.results.Samples, sample{Workload: w.name, Server: holdfast, Problem: "was skipped, because " + reason})
 			return true
 		})
 	}
@@ -237,7 +252,8 @@ func (b *bench) prepare(t testkit.TB, groups []group) {
 		b.tool = clustertest.Build(t, "benchmark", "test/bench", "go.etcd.io/etcd/v3/tools/benchmark")
 		b.etcdutl = clustertest.EtcdProgram(t, "etcdutl")
 	}
-	b.raw = filepath.Join(clustertest.Root(t), "bin", b.results.target()+time.Now().Format("-20060102-150405.json"))
+	b.root = clustertest.Root(t)
+	b.saved = filepath.Join(b.root, "bin", "reports", b.results.kind()+time.Now().Format("-20060102-150405"))
 }
 
 // turn runs the workloads of a group on one cluster. If a workload fails, the others still run
@@ -282,7 +298,8 @@ func (b *bench) turn(ctx context.Context, g group, server string, round int) {
 				unfilled = fmt.Errorf("the data of %s is missing", w.name)
 			}
 		}
-		s.Run, s.Round, s.Workload, s.Server = b.results.Runs[0].Started, round, w.name, server
+		s.Round = round
+		s.Workload, s.Server = w.name, server
 		b.results.Samples = append(b.results.Samples, s)
 		fmt.Fprintf(os.Stderr, "round %d  %-14s %-9s %stook %.1f s\n", round, w.name, server, figures, time.Since(begin).Seconds())
 	}

@@ -13,17 +13,17 @@ var overloadColumns = []string{"quiet p99, ms", "CPU, s", "peak memory, MiB", "s
 var overloadCounts = []string{"failed quiet requests", "elections", "lost leases or sessions", "members that exited"}
 
 // measuredOverload returns the overload workloads for which Holdfast has figures.
-func (r *results) measuredOverload(confined bool) []workload {
-	return slices.DeleteFunc(slices.Concat(overloadWorkloads(confined)...), func(w workload) bool { return len(r.samples(w.name, holdfast)) == 0 })
+func (r *results) measuredOverload() []workload {
+	return slices.DeleteFunc(r.workloads(), func(w workload) bool { return !w.overload || len(r.samples(w.name, holdfast)) == 0 })
 }
 
 // overloadTables shows the figures of the overload workloads that were measured.
-func (r *results) overloadTables(w *strings.Builder, title string, confined bool) {
-	loads := r.measuredOverload(confined)
+func (r *results) overloadTables(w *strings.Builder) {
+	loads := r.measuredOverload()
 	if len(loads) == 0 {
 		return
 	}
-	r.heading(w, title)
+	r.heading(w, "Overload")
 	titles := []string{"Workload", "Server"}
 	for _, label := range overloadColumns {
 		titles = append(titles, strings.ToUpper(label[:1])+label[1:])
@@ -63,7 +63,6 @@ func (r *results) overloadTables(w *strings.Builder, title string, confined bool
 type overloadTarget struct {
 	label, text string
 	names       []string // of the workloads, without confinedSuffix
-	judged      int
 	exceptions  []string // the verdicts other than met
 }
 
@@ -71,11 +70,9 @@ type overloadTarget struct {
 func (r *results) overloadTargets(w *strings.Builder) {
 	var targets []*overloadTarget
 	var all []string
-	for _, load := range slices.Concat(r.measuredOverload(false), r.measuredOverload(true)) {
+	for _, load := range r.measuredOverload() {
 		name := "`" + strings.TrimSuffix(load.name, confinedSuffix) + "`"
-		if !slices.Contains(all, name) {
-			all = append(all, name)
-		}
+		all = append(all, name)
 		for _, row := range load.rows {
 			if row.target.met == nil {
 				continue
@@ -85,9 +82,7 @@ func (r *results) overloadTargets(w *strings.Builder) {
 				i, targets = len(targets), append(targets, &overloadTarget{label: row.label, text: row.target.text})
 			}
 			t := targets[i]
-			if t.judged++; !slices.Contains(t.names, name) {
-				t.names = append(t.names, name)
-			}
+			t.names = append(t.names, name)
 			if verdict := r.verdict(load, row); verdict != met {
 				t.exceptions = append(t.exceptions, "`"+load.name+"`: "+verdict)
 			}
@@ -97,7 +92,7 @@ func (r *results) overloadTargets(w *strings.Builder) {
 		return
 	}
 	r.heading(w, "Targets under overload")
-	w.WriteString("The target of a workload also applies to its confined form.\n\n| Figure | Target | Workloads | Result |\n|---|---|---|---|\n")
+	w.WriteString("| Figure | Target | Workloads | Result |\n|---|---|---|---|\n")
 	for _, t := range targets {
 		line(w, t.label, t.text, t.scope(all), t.result())
 	}
@@ -119,7 +114,7 @@ func (t *overloadTarget) result() string {
 	switch text := strings.Join(t.exceptions, ". "); len(t.exceptions) {
 	case 0:
 		return met
-	case t.judged:
+	case len(t.names):
 		return text
 	default:
 		return text + ". Otherwise met"

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestOverloadVerdicts(t *testing.T) {
@@ -16,9 +18,9 @@ func TestOverloadVerdicts(t *testing.T) {
 		{Workload: "busy-lists", Server: holdfast, Answers: 499, P99: 250, MiB: 513, Elections: 1},
 		{Workload: "busy-logins", Server: holdfast, Answers: 800, Seconds: 100, HashRate: 16},
 		{Workload: "busy-programs", Server: holdfast, Answers: 64, CPUSeconds: 40, HashRate: 16},
-		{Workload: "busy-idle-confined", Server: holdfast, Answers: 1999, CPUSeconds: 1},
 	}}
-	section := r.section()
+	confined := results{Confined: true, Samples: []sample{{Workload: "busy-idle-confined", Server: holdfast, Answers: 1999, CPUSeconds: 1}}}
+	section := r.section() + confined.section()
 	for _, want := range []string{
 		"| `busy-lists`: 2,000 callers retry lists | etcd | 0 | 0 | 0 | 0 |\n|  | Holdfast | 250 | 0 | 513 | 0 |",
 		"| quiet p99, ms | at most 250 | all | met |",
@@ -31,9 +33,9 @@ func TestOverloadVerdicts(t *testing.T) {
 		"| 800 |  |", "| 800 in every round | `busy-logins` | met |",
 		"| 0.500 |  |", "| at least 0.667 | `busy-logins` | `busy-logins`: **missed** |",
 		"| 0.100 |  |", "| `busy-programs` | `busy-programs`: **missed** |",
-		"### Overload with one CPU and 512 MiB",
-		"| 1,999 |  |", "| 2,000 in every round | `busy-idle` | `busy-idle-confined`: **missed** |",
-		"| 1.50 | `busy-idle` | `busy-idle-confined`: not measured |",
+		"### Overload (confined)",
+		"| 1,999 |  |", "| 2,000 in every round | all | `busy-idle-confined`: **missed** |",
+		"| 1.50 | all | `busy-idle-confined`: not measured |",
 	} {
 		if !strings.Contains(section, want) {
 			t.Errorf("the page lacks %q", want)
@@ -49,6 +51,19 @@ func TestOverloadVerdicts(t *testing.T) {
 	}
 	if t.Failed() {
 		t.Log(section)
+	}
+}
+
+func TestGuaranteeRunsSevenWorkloadsOnHoldfast(t *testing.T) {
+	t.Setenv("HOLDFAST_FULL", "")
+	b := completeRun(t, results{})
+	b.guarantee = true
+	testkit.Check(t, b.validate())
+
+	groups, err := selectGroups(b.results.groups(), b.rows, false)
+	testkit.Check(t, err)
+	if len(groups) != 7 || b.rounds != 1 || b.servers != holdfast {
+		t.Errorf("got %d workloads and %d rounds on %s, want 7 workloads and 1 round on holdfast", len(groups), b.rounds, b.servers)
 	}
 }
 

@@ -1,50 +1,14 @@
 package main
 
 import (
-	"bytes"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-const pageFile = "../../docs/reference/benchmarks.md"
-
-// TestPage checks that the page and the chart show the stored samples.
-func TestPage(t *testing.T) {
-	for _, name := range []string{"benchmarks.json", "benchmarks-long.json"} {
-		r, err := load(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		current := r.file() == name
-		for file, section := range r.sections(pageFile) {
-			want, err := r.page(file, section)
-			if err != nil {
-				t.Fatal(err)
-			}
-			have, err := os.ReadFile(file)
-			current = current && err == nil && bytes.Equal(have, want)
-		}
-		chartFile, chart := r.chart()
-		if !current || chart != "" && chart != read(filepath.Join(filepath.Dir(pageFile), chartFile)) {
-			t.Errorf("the page or its chart does not match %s; run in test/bench: go run . -from %[1]s -write %s", name, pageFile)
-		}
-		for _, s := range r.Samples {
-			if r.run(s.Run).Code == "" {
-				t.Errorf("%s: a sample of %s belongs to the unknown run %q", name, s.Workload, s.Run)
-			}
-			if !slices.ContainsFunc(r.workloads(), func(w workload) bool { return w.name == s.Workload && w.runsOn(s.Server) }) {
-				t.Errorf("%s: no table shows %s on %s", name, s.Workload, s.Server)
-			}
-		}
-	}
-}
-
 func TestVerdicts(t *testing.T) {
-	r := results{Runs: []runInfo{{Rounds: 3}}, Samples: []sample{
+	r := results{Rounds: 3, Samples: []sample{
 		{Workload: "put-16k", Server: etcdPlain, CPU: 90},
 		{Workload: "put-16k", Server: etcdPlain, CPU: 110},
 		{Workload: "put-16k", Server: floor, CPU: 30},

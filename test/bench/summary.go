@@ -96,8 +96,6 @@ func (r *results) samples(name, server string) rounds {
 	return slices.DeleteFunc(slices.Clone(r.Samples), func(s sample) bool { return s.Workload != name || s.Server != server || s.Problem != "" })
 }
 
-func (r *results) workloads() []workload { return slices.Concat(r.groups()...) }
-
 // values returns a figure of every round, in ascending order.
 func (r rounds) values(m metric) (all []float64) {
 	for _, s := range r {
@@ -139,24 +137,9 @@ func ratio(ours, theirs float64) float64 {
 
 const met, missed, notMeasured, invalid = "met", "**missed**", "not measured", "**requests failed**"
 
-const unexplained = "**an earlier miss is unexplained**"
-
-// verdict judges the current rounds. Unless they miss the target, it also says whether earlier code
-// has a miss for which no fix is named. The JSON file has the commit and the figures of that miss.
-func (r *results) verdict(w workload, row row) string {
-	verdict := r.roundsVerdict(w, row)
-	if verdict == "" || verdict == missed || verdict == invalid {
-		return verdict
-	}
-	if slices.ContainsFunc(r.Misses, func(m miss) bool { return m.Workload == w.name && m.Row == row.label && m.Fix == "" }) {
-		verdict += "; " + unexplained
-	}
-	return verdict
-}
-
-// roundsVerdict compares a row with its target. Holdfast cannot meet a target by failing requests,
+// verdict compares a row with its target. Holdfast cannot meet a target by failing requests,
 // and the median does not hide a round that missed the target or did not complete.
-func (r *results) roundsVerdict(w workload, row row) string {
+func (r *results) verdict(w workload, row row) string {
 	ours, theirs := r.samples(w.name, holdfast), r.samples(w.name, w.rival)
 	switch {
 	case row.target.met == nil:
@@ -174,7 +157,7 @@ func (r *results) roundsVerdict(w workload, row row) string {
 			continue
 		}
 		rival := theirs
-		if i := slices.IndexFunc(theirs, func(t sample) bool { return t.Run == s.Run && t.Round == s.Round }); i >= 0 {
+		if i := slices.IndexFunc(theirs, func(t sample) bool { return t.Round == s.Round }); i >= 0 {
 			rival = theirs[i : i+1]
 		}
 		if total++; s.Problem != "" || !row.target.met(rounds{s}, rival, row.metric) {
@@ -190,12 +173,14 @@ func (r *results) roundsVerdict(w workload, row row) string {
 // section returns the generated section of the page.
 func (r *results) section() string {
 	var w strings.Builder
-	fmt.Fprint(&w, "| Condition | Value |\n|---|---|\n")
-	if len(r.Runs) > 0 {
-		for _, c := range r.Runs[0].Conditions {
-			line(&w, c[0], c[1])
-		}
+	r.conditionsTable(&w)
+	if r.Confined {
+		r.overloadTables(&w)
+		r.overloadTargets(&w)
+		r.notes(&w)
+		return w.String()
 	}
+
 	if groups := r.groups(); r.Long {
 		r.heading(&w, "Costs")
 		r.table(&w, "Workload", "etcd or Consul, plain text", r.workloads())
@@ -207,8 +192,7 @@ func (r *results) section() string {
 		r.image(&w, "Latency of each put of the quiet client while the leader is killed, for etcd and Holdfast")
 		r.heading(&w, "Costs")
 		r.table(&w, "Workload", "etcd or Consul, plain text", slices.DeleteFunc(slices.Concat(groups[1:]...), func(w workload) bool { return w.overload }))
-		r.overloadTables(&w, "Overload", false)
-		r.overloadTables(&w, "Overload with one CPU and 512 MiB", true)
+		r.overloadTables(&w)
 		r.overloadTargets(&w)
 	}
 	r.notes(&w)
@@ -216,12 +200,24 @@ func (r *results) section() string {
 	fmt.Fprint(&w, "Workloads with the same cluster number run in this order on the same store.\n\n| Cluster | Name | Load |\n|---|---|---|\n")
 	for i, g := range r.groups() {
 		for _, load := range g {
-			if !load.confined {
-				line(&w, strconv.Itoa(i+1), "`"+load.name+"`", load.description)
-			}
+			line(&w, strconv.Itoa(i+1), "`"+load.name+"`", load.description)
 		}
 	}
 	return w.String()
+}
+
+// report returns the text that a run prints and saves.
+func (r *results) report() string {
+	var w strings.Builder
+	r.conditionsTable(&w)
+	return w.String() + "\n" + r.details()
+}
+
+func (r *results) conditionsTable(w *strings.Builder) {
+	w.WriteString("| Condition | Value |\n|---|---|\n")
+	for _, c := range r.Conditions {
+		line(w, c[0], c[1])
+	}
 }
 
 // image shows the chart, if its workloads were measured.
@@ -231,10 +227,13 @@ func (r *results) image(w *strings.Builder, description string) {
 	}
 }
 
-// heading starts a subsection. The two sections of the page must not have the same headings.
+// heading starts a subsection. The sections of the page must not have the same headings.
 func (r *results) heading(w *strings.Builder, title string) {
-	if r.Long {
+	switch {
+	case r.Long:
 		title += " (long runs)"
+	case r.Confined:
+		title += " (confined)"
 	}
 	fmt.Fprintf(w, "\n### %s\n\n", title)
 }
@@ -323,38 +322,20 @@ func (r *results) highlights() string {
 	return w.String()
 }
 
-// notes lists what went wrong or was measured again, because the figures would mislead without it.
+// notes lists what went wrong, because the figures would mislead without it.
 func (r *results) notes(w *strings.Builder) {
 	var lines []string
 	for _, s := range r.Samples {
-		if s.Problem != "" && (s.Round > 0 || len(r.samples(s.Workload, holdfast)) == 0) {
+		if s.Problem != "" {
 			lines = append(lines, fmt.Sprintf("- `%s` %s.\n", s.Workload, s.Problem))
 		}
 		for kind, n := range s.Failures {
 			lines = append(lines, fmt.Sprintf("- `%s` had failed requests on %s in round %d: %d times %s.\n", s.Workload, s.Server, s.Round, n, kind))
 		}
 	}
-	for i, run := range r.Runs {
-		own := r.only(func(s sample) bool { return s.Run == run.Started })
-		var measured, differences []string
-		for _, load := range r.workloads() {
-			n := len(own.samples(load.name, holdfast))
-			if total := len(r.samples(load.name, holdfast)); n > 0 && n == total && n == run.Rounds {
-				measured = append(measured, "`"+load.name+"`")
-			} else if n > 0 {
-				measured = append(measured, fmt.Sprintf("`%s` (%d of its %d rounds)", load.name, n, total))
-			}
-			if i == 0 && n > 0 && n < run.Rounds {
-				lines = append(lines, fmt.Sprintf("- `%s` has only %d of the %d rounds.\n", load.name, n, run.Rounds))
-			}
-		}
-		for _, c := range run.Conditions {
-			if c[1] != r.Runs[0].condition(c[0]) {
-				differences = append(differences, c[0]+": "+c[1])
-			}
-		}
-		if i > 0 && len(measured) > 0 {
-			lines = append(lines, fmt.Sprintf("- A later run measured %s; %s.\n", strings.Join(measured, ", "), strings.Join(differences, "; ")))
+	for _, load := range r.workloads() {
+		if n := len(r.samples(load.name, holdfast)); n > 0 && n < r.Rounds {
+			lines = append(lines, fmt.Sprintf("- `%s` has only %d of the %d rounds.\n", load.name, n, r.Rounds))
 		}
 	}
 	if slices.Sort(lines); len(lines) > 0 {

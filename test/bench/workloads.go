@@ -24,6 +24,9 @@ const (
 
 var serverNames = []string{floor, etcdPlain, etcdMTLS, consul, baseline, holdfast}
 
+// defaultServers are the servers of a complete run.
+var defaultServers = []string{floor, etcdPlain, etcdMTLS, consul, holdfast}
+
 // workload is one measurement, from which the tables show one or more rows.
 type workload struct {
 	name, label, description string
@@ -150,7 +153,7 @@ func standardWorkloads() []group {
 	}, {
 		consulQuery("dns-a", "Consul DNS A query", fmt.Sprintf("16 clients resolve a service with %d instances over UDP, for 0.5 s.", instances), 0.6),
 		consulQuery(kvGet, "Consul KV get", fmt.Sprintf("16 clients read among %d entries of 256 B over HTTP/1.1, for 0.5 s.", kvEntries), 0.5),
-	}}, overloadWorkloads(false), overloadWorkloads(true))
+	}}, overloadWorkloads(false))
 }
 
 // confinedSuffix keeps the samples of a confined workload apart from those without limits.
@@ -214,7 +217,7 @@ func overloadWorkloads(confined bool) (groups []group) {
 	return groups
 }
 
-// longWorkloads returns the workloads of `make bench-long`.
+// longWorkloads returns the workloads of `make bench LONG=1`.
 func longWorkloads(keys int, compactInterval time.Duration) []group {
 	rows := func(cpu, tail, peak target) []row {
 		return []row{{"CPU µs", cpuTime, cpu}, {"p99, ms", p99, tail}, {"p99.9, ms", p999, ratioAtMost(1.2)}, {"peak memory, MiB", memory, peak}}
