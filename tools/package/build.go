@@ -22,6 +22,7 @@ type options struct {
 	root, dist string
 	arches     []string
 	signer     crypto.Signer // nil: no signature
+	report     []byte        // of `make verify`; only a release has it
 	out        io.Writer
 }
 
@@ -89,6 +90,18 @@ func build(ctx context.Context, o options) error {
 			return fmt.Errorf("%s: %w", arch, err)
 		}
 	}
+	return finish(o, src.version)
+}
+
+// finish adds the report to the packages, and writes the checksums of all these files.
+func finish(o options, version string) error {
+	if o.report != nil {
+		name := filepath.Join(o.dist, "holdfast-"+version+"-verify.md")
+		if err := os.WriteFile(name, o.report, 0o644); err != nil {
+			return err
+		}
+	}
+
 	if err := checksums(o.dist, o.signer); err != nil {
 		return err
 	}

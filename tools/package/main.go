@@ -2,7 +2,7 @@
 // Helm chart, with checksums, lists of their parts and a signature.
 //
 //	go run . build              packages of the present commit, into dist/ of the repository
-//	go run . release VERSION    the same for a release: checks, tests, packages, signature and a local tag
+//	go run . release VERSION    the same for a release: checks, tests, packages, the gate's report, signature and a local tag
 //
 // The same commit and the same Go version give the same bits, wherever and whenever they are built: times come from the commit, and nothing
 // else of the host gets in. Files that people edit are in files/; the script install lays them out.
@@ -37,7 +37,7 @@ func run(ctx context.Context, args []string) error {
 	dist := fl.String("dist", "dist", "directory for the packages, below the repository unless it is absolute")
 	arches := fl.String("arch", "amd64,arm64,"+macOS, "architectures for Linux, or "+macOS+", comma-separated")
 	key := fl.String("key", "", "private key in PEM that signs SHA256SUMS")
-	skip := fl.Bool("skip-tests", false, "release: do not run the tests")
+	skip := fl.Bool("skip-tests", false, "release: do not run the tests, and attach no report of make verify")
 	if err := fl.Parse(args[1:]); err != nil {
 		return err
 	}
