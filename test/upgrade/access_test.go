@@ -10,19 +10,10 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
-// beforeAccess starts a cluster of the last release that has neither subjects nor ACLs.
-func beforeAccess(t *testing.T, mode clustertest.Mode) *rolling {
-	if testing.Short() {
-		t.Skip("`make test-upgrade` runs it")
-	}
-	t.Parallel()
-	return startRolling(t, preview2, mode)
-}
-
-// TestSubjectsNeedUpgrade checks that `holdfast access add` is refused, with a hint and without
+// subjectsNeedUpgrade checks that `holdfast access add` is refused, with a hint and without
 // effect, until the upgrade is finished.
-func TestSubjectsNeedUpgrade(t *testing.T) {
-	r := beforeAccess(t, clustertest.Server)
+func subjectsNeedUpgrade(t *testing.T, release release) {
+	r := startRolling(t, release, clustertest.Server)
 	r.load()
 	r.change(0, r.today, false)
 	r.change(1, r.today, false)
@@ -65,11 +56,11 @@ func TestSubjectsNeedUpgrade(t *testing.T) {
 	r.compare("after a subject was added")
 }
 
-// TestACLsNeedUpgrade enables ACLs on Consul servers while an old server is in the cluster. These
+// aclsNeedUpgrade enables ACLs on Consul servers while an old server is in the cluster. These
 // servers must allow nothing, and the old server must continue to serve. ACLs must begin to work
 // when the last server has been upgraded.
-func TestACLsNeedUpgrade(t *testing.T) {
-	r := beforeAccess(t, clustertest.Consul)
+func aclsNeedUpgrade(t *testing.T, release release) {
+	r := startRolling(t, release, clustertest.Consul)
 	one, old := r.Members[0], r.Members[2]
 	r.awaitStatus(old, http.StatusOK, "PUT /v1/kv/secret", "")
 	upgrade := func(m *clustertest.Host) {

@@ -22,14 +22,10 @@ type pool struct {
 	removed    string               // an agent that keeps gossiping, but whose service the leader may withdraw
 }
 
-// TestRollingAgents upgrades three members and their agents from the last release whose gossip keys
-// travel only by gossip, and rotates the key in each mixed state. Removed agents keep running.
-func TestRollingAgents(t *testing.T) {
-	if os.Getenv("HOLDFAST_UPGRADE") == "" {
-		t.Skip("make test-upgrade runs this test")
-	}
-	t.Parallel()
-	r := startRolling(t, preview3, clustertest.Server, clustertest.Listen(clustertest.Gossip))
+// rollAgents upgrades three members and their agents, and rotates the gossip key in each mixed state.
+// Removed agents keep running.
+func rollAgents(t *testing.T, release release) {
+	r := startRolling(t, release, clustertest.Server, clustertest.Listen(clustertest.Gossip))
 	p := &pool{r, map[string]*clustertest.Host{}, clustertest.New(t, clustertest.Consul, 0), ""}
 	p.agentHosts.CA = nil
 	admin := p.Members[0]

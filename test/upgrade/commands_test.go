@@ -116,24 +116,8 @@ follow reseed
 follow take-over`
 )
 
-// TestCommandsWorkAcrossReleases runs the commands of recent releases against today's servers, and
-// today's commands against the servers of those releases.
-func TestCommandsWorkAcrossReleases(t *testing.T) {
-	if testing.Short() {
-		t.Skip("`make test-upgrade` runs it")
-	}
-	t.Parallel()
-	for _, release := range releases {
-		if release.level < preview3.level {
-			continue // it lacks many of the commands
-		}
-		t.Run(release.commit[:7], func(t *testing.T) {
-			t.Parallel()
-			exchangeCommands(t, release)
-		})
-	}
-}
-
+// exchangeCommands runs the commands of a release against today's servers, and today's commands
+// against the servers of that release.
 func exchangeCommands(t *testing.T, release release) {
 	released, today := clustertest.Release(t, release.commit), clustertest.Binary(t)
 	for name, binary := range map[string]struct {

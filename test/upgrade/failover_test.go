@@ -11,11 +11,10 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestFailoverAcrossReleases checks the decisions that a cluster bases on the status of a cluster of
+// failOverAcrossReleases checks the decisions that a cluster bases on the status of a cluster of
 // another release, in both directions.
-func TestFailoverAcrossReleases(t *testing.T) {
-	t.Parallel()
-	former, today := clustertest.Release(t, candidate3.commit), clustertest.Binary(t)
+func failOverAcrossReleases(t *testing.T, release release) {
+	former, today := clustertest.Release(t, release.commit), clustertest.Binary(t)
 	for direction, binaries := range map[string][2]string{"to today": {former, today}, "to the release": {today, former}} {
 		for name, scenario := range map[string]func(t *testing.T, primary, standby *clustertest.Host){
 			"lost cluster is fenced":              lostClusterIsFenced,

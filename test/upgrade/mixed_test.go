@@ -11,14 +11,10 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
-// TestNewFeaturesWorkOrNeedUpgrade uses what the first release does not know while one of its members is still in the cluster, and leads: each works, or
+// newFeaturesWorkOrNeedUpgrade uses what the first release does not know while one of its members is still in the cluster, and leads: each works, or
 // says that the cluster has to be upgraded first, and that member goes on.
-func TestNewFeaturesWorkOrNeedUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("minutes: `make test-upgrade` runs it")
-	}
-	t.Parallel()
-	r := startRolling(t, preview1, clustertest.Server)
+func newFeaturesWorkOrNeedUpgrade(t *testing.T, release release) {
+	r := startRolling(t, release, clustertest.Server)
 	before, now := r.former, r.today
 	r.load()
 	r.change(0, now, false)

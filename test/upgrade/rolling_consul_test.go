@@ -12,7 +12,7 @@ import (
 // after the last server was upgraded. A client agent of the release writes in each mixed state.
 func TestRollingConsulServers(t *testing.T) {
 	if testing.Short() {
-		t.Skip("`make test-upgrade` runs it")
+		t.Skip("`make verify` runs it")
 	}
 	t.Parallel()
 	eachRecentRelease(t, rollConsulServers)

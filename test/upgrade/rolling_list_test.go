@@ -16,7 +16,7 @@ import (
 // enrolled agents of both versions see each other's services.
 func TestRollingListWithEnrolledAgents(t *testing.T) {
 	if testing.Short() {
-		t.Skip("`make test-upgrade` runs it")
+		t.Skip("`make verify` runs it")
 	}
 	t.Parallel()
 	eachRecentRelease(t, rollList)

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,47 +15,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
-
-// release is a released version, with which today's members have to form a cluster.
-type release struct {
-	commit    string
-	level     int  // its highest feature level
-	schedules bool // it has scheduled backups
-}
-
-var (
-	preview1   = release{"9c6d4d84428527ff49e53f9cee3a13a7709a83a4", 2, false}
-	preview2   = release{"c21bc77a61c13d752eec8cfe0c00e47d107fe8e3", 6, true}
-	preview3   = release{"5cc28946a6901a3ff2fbda52213b55fd44706ed0", 9, true}
-	candidate1 = release{"755b44deff4280a448145d279238078734dd2cbe", 10, true}
-	candidate2 = release{"7679efd1624a2435a9b3cc4ab39046af3cd839a3", 11, true}
-	candidate3 = release{"2273953747c56115262a0378ef5ff8e033e8c45c", 12, true}
-
-	releases = []release{preview1, preview2, preview3, candidate1, candidate2, candidate3}
-)
-
-// recentReleases returns the last release. If today's feature level is that release's, it adds the
-// last release with a lower level, so that a test also finishes an upgrade.
-func recentReleases() []release {
-	last := releases[len(releases)-1]
-	if last.level < int(state.MaxLevel) {
-		return []release{last}
-	}
-	first := slices.IndexFunc(releases, func(r release) bool { return r.level == last.level })
-	return []release{releases[first-1], last}
-}
-
-// eachRecentRelease runs test in parallel for each of recentReleases.
-func eachRecentRelease(t *testing.T, test func(*testing.T, release)) {
-	t.Helper()
-	for _, release := range recentReleases() {
-		t.Run(release.commit[:7], func(t *testing.T) {
-			t.Parallel()
-			test(t, release)
-		})
-	}
-}
 
 // rolling is a cluster of three under load, whose members change their version.
 type rolling struct {
@@ -74,25 +34,17 @@ type rolling struct {
 }
 
 // TestRollingUpgradeKeepsWrites upgrades clusters of the released version member by member, with kills, takes one member back, and finishes the
-// upgrade: no acknowledged write is lost, and the members keep the same. HOLDFAST_UPGRADE is how often they go there and back.
+// upgrade: no acknowledged write is lost, and the members keep the same.
 func TestRollingUpgradeKeepsWrites(t *testing.T) {
 	t.Parallel()
-	rounds := 1
-	if text := os.Getenv("HOLDFAST_UPGRADE"); text != "" {
-		var err error
-		rounds, err = strconv.Atoi(text)
-		check(t, err)
-	}
+	rounds := sample.Pick(1, 10) // of going there and back
 	var clusters, writes atomic.Int64
 	t.Cleanup(func() {
 		if !t.Failed() {
 			record.Figure(t, "upgrade", "None of %d acknowledged writes was lost in %d rounds of upgrades and downgrades with `holdfast server` and `holdfast etcd`.", writes.Load(), int(clusters.Load())*rounds)
 		}
 	})
-	for _, release := range releases {
-		if testing.Short() && !slices.Contains(recentReleases(), release) {
-			continue // each release costs a build
-		}
+	for _, release := range sampledReleases() {
 		for _, mode := range []clustertest.Mode{clustertest.Etcd, clustertest.Server} {
 			t.Run(release.commit[:7]+"/"+string(mode), func(t *testing.T) {
 				t.Parallel()
@@ -187,14 +139,14 @@ func (r *rolling) restore() {
 	r.hasAcked(0, "after a restore")
 }
 
-// load writes through every member until stopLoad is called. Except in `make test-upgrade`, it
+// load writes through every member until stopLoad is called. Except at the full size, it
 // slows down while a member starts.
 func (r *rolling) load() {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var writers sync.WaitGroup
 	r.stopLoad = func() { cancel(); writers.Wait() }
 	r.t.Cleanup(r.stopLoad)
-	long := os.Getenv("HOLDFAST_UPGRADE") != ""
+	long := sample.Full()
 	for i, m := range r.Members {
 		writers.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {

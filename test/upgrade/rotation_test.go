@@ -12,24 +12,29 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestGoldenRotation rotates the data keys and the KEK of each golden data directory, on a running
-// member and with --data-dir. The member then has to give the recorded answers.
+// member and with --data-dir. The member then has to give the recorded answers. Except at the full
+// size, the formats take turns at the combinations of a mode and a method.
 func TestGoldenRotation(t *testing.T) {
 	t.Parallel()
-	for _, format := range formats(t, "server") {
-		for _, w := range Ways() {
-			for _, how := range []string{"running", "stopped"} {
+	ways, methods := Ways(), []string{"running", "stopped"}
+	for turn, format := range formats(t, "server") {
+		for i, w := range ways {
+			for j, how := range methods {
 				name := filepath.Base(format) + "/" + w.Name + "/" + how
 				if testing.Short() && name != "format-1/server/running" {
 					continue
 				}
+				if !sample.Full() && (i != turn%len(ways) || j != turn%len(methods)) {
+					continue
+				}
 				// Format 4 differs from format 3 only in its blob files, which are the same in all modes.
-				if filepath.Base(format) == "format-4" && w.Name != "etcd" {
+				if sample.Full() && filepath.Base(format) == "format-4" && w.Name != "etcd" {
 					continue
 				}
 				t.Run(name, func(t *testing.T) {
@@ -191,61 +196,49 @@ func (m *rotated) golden() {
 	compare(t, m.Server, r)
 }
 
-// TestRotationNeedsUpgrade checks that keys are not rotated while a downgrade is possible, and that
+// rotationNeedsUpgrade checks that keys are not rotated while a downgrade is possible, and that
 // the release still opens the directory after the attempts. The release's recovery code then has to
 // survive a change of the KEK.
-func TestRotationNeedsUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("`make test-upgrade` runs it")
+func rotationNeedsUpgrade(t *testing.T, release release) {
+	former, today := clustertest.Release(t, release.commit), clustertest.Binary(t)
+	m := &rotated{t: t, Server: newServer(t, serverWay(), former), way: serverWay(), record: new(Record)}
+	check(t, m.prepare())
+	restart := func(binary string) {
+		t.Helper()
+		check(t, m.shutDown())
+		m.Binary, m.stopped = binary, false
+		check(t, m.Open(m.way, m.record))
 	}
-	t.Parallel()
-	for _, release := range releases {
-		if release.level >= int(state.SealLevel) {
-			continue // it opens a rotated keyring
+	restart(former)
+	check(t, (&golden{Server: m.Server}).put("load/key", "value", 0))
+	hasKey := func(when string) {
+		t.Helper()
+		if got := m.cluster.Get("load/key"); got != "value" {
+			t.Errorf("%s, the key has the value %q, want %q", when, got, "value")
 		}
-		t.Run(release.commit[:7], func(t *testing.T) {
-			t.Parallel()
-			former, today := clustertest.Release(t, release.commit), clustertest.Binary(t)
-			m := &rotated{t: t, Server: newServer(t, serverWay(), former), way: serverWay(), record: new(Record)}
-			check(t, m.prepare())
-			restart := func(binary string) {
-				t.Helper()
-				check(t, m.shutDown())
-				m.Binary, m.stopped = binary, false
-				check(t, m.Open(m.way, m.record))
-			}
-			restart(former)
-			check(t, (&golden{Server: m.Server}).put("load/key", "value", 0))
-			hasKey := func(when string) {
-				t.Helper()
-				if got := m.cluster.Get("load/key"); got != "value" {
-					t.Errorf("%s, the key has the value %q, want %q", when, got, "value")
-				}
-			}
-			code, err := m.Run("seal", "recovery", "create")
-			check(t, err)
-			check(t, os.WriteFile(m.Path(sealCodeFile), []byte(code), 0o400))
-
-			restart(today)
-			check(t, m.cli("seal", "recovery", "create")()) // its slot must not prevent a downgrade
-			withCode := []string{"--recovery-file", m.Path(sealCodeFile)}
-			for _, m.stopped = range []bool{false, true} {
-				if m.stopped {
-					check(t, m.shutDown())
-				}
-				m.refused("finish the upgrade", "rotate")
-				m.refused("finish the upgrade", append([]string{"rotate", "--kek"}, withCode...)...)
-			}
-			restart(former)
-			hasKey("after a downgrade")
-
-			restart(today)
-			m.Retry("upgrade", "finish")
-			m.rotateData()
-			m.refused("--recovery-file", "rotate", "--kek")
-			m.rotateKEK(m.Path(sealCodeFile), withCode...)
-			restart(today)
-			hasKey("after the rotations")
-		})
 	}
+	code, err := m.Run("seal", "recovery", "create")
+	check(t, err)
+	check(t, os.WriteFile(m.Path(sealCodeFile), []byte(code), 0o400))
+
+	restart(today)
+	check(t, m.cli("seal", "recovery", "create")()) // its slot must not prevent a downgrade
+	withCode := []string{"--recovery-file", m.Path(sealCodeFile)}
+	for _, m.stopped = range []bool{false, true} {
+		if m.stopped {
+			check(t, m.shutDown())
+		}
+		m.refused("finish the upgrade", "rotate")
+		m.refused("finish the upgrade", append([]string{"rotate", "--kek"}, withCode...)...)
+	}
+	restart(former)
+	hasKey("after a downgrade")
+
+	restart(today)
+	m.Retry("upgrade", "finish")
+	m.rotateData()
+	m.refused("--recovery-file", "rotate", "--kek")
+	m.rotateKEK(m.Path(sealCodeFile), withCode...)
+	restart(today)
+	hasKey("after the rotations")
 }
