@@ -3,47 +3,49 @@ package main
 import (
 	"bufio"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"text/tabwriter"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // done is what was run of a target.
 type done struct {
-	Seconds     float64 `json:"seconds"`
-	Processor   float64 `json:"processorSeconds"` // less than Seconds if more targets ran at once than there are processors
-	Execs       int64   `json:"execs"`
-	Interesting int64   `json:"newInteresting"`
-	Result      string  `json:"result"` // ok, stopped, or what failed
-	Input       string  `json:"input,omitempty"`
-	Commit      string  `json:"commit"`
+	Seconds     float64
+	Processor   float64 // less than Seconds if more targets ran at once than there are processors
+	Execs       int64
+	Interesting int64
+	Result      string // ok, stopped, or what failed
+	Input       string // the name of the failing input in the target's corpus
 }
 
-// campaign is one run of many targets, perhaps in parts.
+// failed reports whether the target has failed. A nil value is a target that has not run.
+func (d *done) failed() bool { return d != nil && d.Result != "ok" && d.Result != "stopped" }
+
+// campaign is one run of many targets.
 type campaign struct {
 	o       options
 	work    string
 	cache   string // where the go command keeps what fuzzing found
-	commit  string
 	started time.Time
+	limit   time.Duration // after which no target starts; 0 means one pass over the targets
 
 	mu       sync.Mutex
 	Done     map[string]*done
-	former   map[string]done   // before this part
 	running  map[string]string // what each says of itself
 	binaries map[string]*binary
-	left     int
 }
 
 // binary is a package's test, compiled once by whoever needs it first.
@@ -53,54 +55,46 @@ type binary struct {
 	err  error
 }
 
+// fuzz runs each target once, or passes over the targets until HOLDFAST_MINUTES have passed. The seed
+// selects the order, so that short searches with different seeds reach different targets.
 func fuzz(ctx context.Context, o options, targets []target, work string) error {
-	c := &campaign{o: o, work: work, started: time.Now(), Done: map[string]*done{}, former: map[string]done{}, running: map[string]string{}, binaries: map[string]*binary{}}
 	out, err := gocmd(ctx, nil, "env", "GOCACHE")
 	if err != nil {
 		return err
 	}
-	c.cache = filepath.Join(strings.TrimSpace(string(out)), "fuzz", "holdfast.dev", "holdfast")
-	if head, err := exec.CommandContext(ctx, "git", "rev-parse", "--short", "HEAD").Output(); err == nil {
-		c.commit = strings.TrimSpace(string(head))
+	c := &campaign{
+		o:        o,
+		work:     work,
+		cache:    filepath.Join(strings.TrimSpace(string(out)), "fuzz", "holdfast.dev", "holdfast"),
+		started:  time.Now(),
+		limit:    sample.Duration(),
+		Done:     map[string]*done{},
+		running:  map[string]string{},
+		binaries: map[string]*binary{},
 	}
-	if o.resume {
-		data, err := os.ReadFile(o.file)
-		if err == nil {
-			err = json.Unmarshal(data, &c.Done)
+
+	todo := slices.Clone(targets)
+	random := rand.New(rand.NewPCG(uint64(sample.Seed()), 0))
+	random.Shuffle(len(todo), func(i, j int) { todo[i], todo[j] = todo[j], todo[i] })
+	pass := (time.Duration(len(todo)) * o.time / time.Duration(o.jobs)).Round(time.Second)
+	fmt.Printf("%d targets in the order of seed %d, %s each, %d at once: a pass takes about %s\n", len(todo), sample.Seed(), o.time, o.jobs, pass)
+
+	for len(todo) > 0 {
+		c.all(ctx, todo)
+		if c.limit == 0 || c.expired() || ctx.Err() != nil {
+			break
 		}
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("%s: %w", o.file, err)
-		}
+		// A failing input has joined its target's corpus, so that target would only fail again.
+		todo = slices.DeleteFunc(todo, func(t target) bool { return c.Done[t.String()].failed() })
 	}
-	var todo []target
-	for _, t := range targets {
-		if d := c.Done[t.String()]; d != nil {
-			c.former[t.String()] = *d
-			if c.remaining(t) <= 0 && d.Result == "ok" {
-				continue
-			}
-		}
-		todo = append(todo, t)
+
+	if failed := c.table(targets); failed > 0 {
+		return fmt.Errorf("%d targets failed", failed)
 	}
-	c.left = len(todo)
-	fmt.Printf("%d targets, %s each, %d at once: about %s\n", len(todo), o.time, o.jobs, (time.Duration(len(todo)) * o.time / time.Duration(o.jobs)).Round(time.Second))
-	if n := len(targets) - len(todo); n > 0 {
-		fmt.Printf("%d have had their time already (%s)\n", n, o.file)
-	}
-	c.all(ctx, todo)
-	failed := c.table(targets)
-	switch {
-	case failed > 0:
-		return fmt.Errorf("%d targets failed: run one input again with go test ./PACKAGE -run FuzzNAME/INPUT", failed)
-	case ctx.Err() != nil:
-		return fmt.Errorf("stopped; go on with RESUME=1 and the same FUZZTIME (%s)", o.file)
-	}
-	return nil
+	return ctx.Err()
 }
 
-func (c *campaign) remaining(t target) time.Duration {
-	return c.o.time - time.Duration(c.former[t.String()].Seconds*float64(time.Second))
-}
+func (c *campaign) expired() bool { return c.limit > 0 && time.Since(c.started) >= c.limit }
 
 // all runs targets, some at once, and says every half minute what they are at.
 func (c *campaign) all(ctx context.Context, todo []target) {
@@ -109,7 +103,9 @@ func (c *campaign) all(ctx context.Context, todo []target) {
 	for range c.o.jobs {
 		workers.Go(func() {
 			for t := range queue {
-				c.one(ctx, t)
+				if !c.expired() {
+					c.one(ctx, t)
+				}
 			}
 		})
 	}
@@ -156,7 +152,7 @@ func (c *campaign) one(ctx context.Context, t target) {
 	c.running[t.String()] = "is being compiled"
 	c.mu.Unlock()
 	b.once.Do(func() { b.path, b.err = build(ctx, t.dir, c.work, "-fuzz=Fuzz") })
-	d := &done{Commit: c.commit, Result: "does not compile"}
+	d := &done{Result: "does not compile"}
 	if b.err == nil {
 		d = c.execute(ctx, t, b.path)
 	} else if ctx.Err() != nil {
@@ -166,30 +162,20 @@ func (c *campaign) one(ctx context.Context, t target) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	was := c.former[t.String()]
-	d.Seconds, d.Processor = d.Seconds+was.Seconds, d.Processor+was.Processor
-	d.Execs, d.Interesting = d.Execs+was.Execs, d.Interesting+was.Interesting
+	if was := c.Done[t.String()]; was != nil {
+		d.Seconds += was.Seconds
+		d.Processor += was.Processor
+		d.Execs += was.Execs
+		d.Interesting += was.Interesting
+	}
 	c.Done[t.String()] = d
 	delete(c.running, t.String())
-	c.left--
-	fmt.Printf("%-53s %10d execs %5d new  %-8s %d left, %s\n", t, d.Execs, d.Interesting, d.Result, c.left, time.Since(c.started).Round(time.Second))
-	if d.Input != "" {
-		fmt.Println("   ", d.Input)
-	}
-	if err := c.saveLocked(); err != nil {
-		fmt.Fprintln(os.Stderr, "fuzz:", err)
-	}
-}
 
-func (c *campaign) saveLocked() error {
-	data, err := json.MarshalIndent(c.Done, "", "\t")
-	if err != nil {
-		return err
+	fmt.Printf("%-53s %10d execs %5d new  %-8s %s\n", t, d.Execs, d.Interesting, d.Result, time.Since(c.started).Round(time.Second))
+	if d.Input != "" {
+		fmt.Printf("The failing input is %s/testdata/fuzz/%s/%s.\n", t.dir, t.name, d.Input)
+		fmt.Printf("rerun: go test -count=1 -v -run '^%s$/^%s$' ./%s\n", t.name, d.Input, t.dir)
 	}
-	if err := os.MkdirAll(filepath.Dir(c.o.file), 0o755); err != nil {
-		return err
-	}
-	return os.WriteFile(c.o.file, append(data, '\n'), 0o644)
 }
 
 // The lines of a fuzzing test that say something.
@@ -202,16 +188,16 @@ var (
 // corpusLimit is the time that a target may take to run its corpus, before its own time starts.
 const corpusLimit = 10 * time.Minute
 
-// execute runs a target's corpus and then fuzzes for the remaining time. Go's -fuzztime includes
+// execute runs a target's corpus and then fuzzes for its time. Go's -fuzztime includes
 // the corpus, so it serves only as an upper limit, and an interrupt ends a regular run.
 func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
-	d := &done{Commit: c.commit, Result: "ok"}
+	d := &done{Result: "ok"}
 	dir, err := filepath.Abs(t.dir)
 	if err != nil {
 		d.Result = err.Error()
 		return d
 	}
-	fuzzTime := max(c.remaining(t), time.Second)
+	fuzzTime := max(c.o.time, time.Second)
 	cmd := exec.CommandContext(ctx, binary, "-test.run=^$", "-test.fuzz=^"+t.name+"$", "-test.fuzztime="+(corpusLimit+fuzzTime).String(), "-test.parallel=1",
 		"-test.fuzzminimizetime=0x", // Go also minimizes each interesting input, which can take the whole run
 		"-test.fuzzcachedir="+filepath.Join(c.cache, t.dir), "-test.timeout=0")
@@ -247,7 +233,7 @@ func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
 				continue
 			}
 			if m := written.FindStringSubmatch(line); m != nil {
-				d.Input = t.dir + "/" + m[1]
+				d.Input = filepath.Base(m[1])
 			}
 			if tail = append(tail, line); len(tail) > 40 {
 				tail = tail[1:]
@@ -287,19 +273,18 @@ func (c *campaign) table(targets []target) (failed int) {
 	for _, t := range targets {
 		d := c.Done[t.String()]
 		if d == nil {
-			d = &done{Result: "not run"}
+			continue
 		}
 		fmt.Fprintf(w, "%s\t%.0f\t%.0f\t%d\t%d\t%s\t\n", t, d.Seconds, d.Processor, d.Execs, d.Interesting, d.Result)
 		execs += d.Execs
-		switch d.Result {
-		case "ok":
-			ok++
-		case "stopped", "not run", "too slow":
-		default:
+		switch {
+		case d.failed():
 			failed++
+		case d.Result == "ok":
+			ok++
 		}
 	}
 	w.Flush()
-	fmt.Printf("\n%d targets: %d ok, %d failed, %d not finished; %d execs\n", len(targets), ok, failed, len(targets)-ok-failed, execs)
+	fmt.Printf("\n%d targets: %d ok, %d failed, %d not reached; %d execs\n", len(targets), ok, failed, len(targets)-ok-failed, execs)
 	return failed
 }

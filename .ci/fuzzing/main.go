@@ -1,6 +1,5 @@
-// Command fuzzing is the engine of `make fuzz`: it finds every fuzz target of the main module, runs each for a time, some at once,
-// says how far it is, and ends with a table. What it has done it writes down after each target, so that a long run can be
-// done in parts. It is run from the module's root.
+// Command fuzzing finds every fuzz target of the main module, fuzzes each for a time, and ends with a
+// table. It runs in the module's root; see docs/development/fuzzing.md.
 package main
 
 import (
@@ -29,8 +28,6 @@ type options struct {
 	time    time.Duration
 	pattern string
 	jobs    int
-	file    string
-	resume  bool
 	list    bool
 	seeds   bool
 	collect bool
@@ -38,11 +35,9 @@ type options struct {
 
 func main() {
 	var o options
-	flag.DurationVar(&o.time, "time", or("FUZZTIME", 30*time.Second, time.ParseDuration), "how long to fuzz each target after its corpus has run (FUZZTIME)")
-	flag.StringVar(&o.pattern, "run", os.Getenv("FUZZ"), "only targets that this regular expression matches, as internal/security/certs.FuzzKey (FUZZ)")
-	flag.IntVar(&o.jobs, "jobs", or("FUZZJOBS", 2, func(s string) (n int, err error) { _, err = fmt.Sscan(s, &n); return n, err }), "how many targets at once, each on one processor (FUZZJOBS)")
-	flag.StringVar(&o.file, "state", "bin/fuzz.json", "where to write down what was run")
-	flag.BoolVar(&o.resume, "resume", os.Getenv("RESUME") != "", "go on with what the state says: each target runs for what is left of -time (RESUME=1)")
+	flag.DurationVar(&o.time, "time", 20*time.Second, "how long to fuzz each target after its corpus has run")
+	flag.StringVar(&o.pattern, "run", "", "only targets that this regular expression matches, as internal/security/certs.FuzzKey")
+	flag.IntVar(&o.jobs, "jobs", 2, "how many targets at once, each on one processor")
 	flag.BoolVar(&o.list, "list", false, "print the targets and end")
 	flag.BoolVar(&o.seeds, "seeds", false, "do not fuzz: run the seeds and the checked-in corpora, and check that each decoder is really run by them")
 	flag.BoolVar(&o.collect, "collect", false, "do not fuzz: add to the checked-in corpora the inputs found so far that reach what they do not")
@@ -53,20 +48,6 @@ func main() {
 		fmt.Fprintln(os.Stderr, "fuzz:", err)
 		os.Exit(1)
 	}
-}
-
-// or reads a variable, or returns what holds without it.
-func or[T any](name string, otherwise T, read func(string) (T, error)) T {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	v, err := read(text)
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "fuzz: %s=%s: %v\n", name, text, err)
-		os.Exit(2)
-	}
-	return v
 }
 
 func run(ctx context.Context, o options) error {
