@@ -2,22 +2,32 @@ package clustertest
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // kubernetesModule is the module whose go.mod has the version of Kubernetes.
 const kubernetesModule = "test/compat/apiserver"
 
-// KubernetesProgram returns kube-apiserver, kube-controller-manager or kubeadm. It builds the program
-// unless a variable such as KUBE_APISERVER has its path. It ignores PATH, because packages of
-// Kubernetes are often several releases old.
+// KubernetesProgram returns kube-apiserver, kube-controller-manager or kubeadm. A variable such as
+// KUBE_APISERVER may have its path. Otherwise the program comes from PATH, except at the full size:
+// packages are often several releases old, so the search builds the newest release.
 func KubernetesProgram(t testkit.TB, name string) string {
 	t.Helper()
 	if path := os.Getenv(strings.ToUpper(strings.ReplaceAll(name, "-", "_"))); path != "" {
+		return absolute(t, path)
+	}
+
+	if !sample.Full() {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			t.Fatalf("%v; install conda-forge's kubernetes, or set %s=1 to build it", err, sample.FullVariable)
+		}
 		return absolute(t, path)
 	}
 

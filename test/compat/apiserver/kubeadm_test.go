@@ -30,7 +30,7 @@ const address = "10.77.0.1"
 // server. kubeadm wants its directories and an address that is not loopback, so this happens in namespaces of the test's own.
 func TestKubeadm(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("kubeadm wants to be root")
+		t.Fatal("kubeadm needs root")
 	}
 	for name, scenario := range map[string]func(*testing.T){"local": replaceLocalEtcd, "external": useExternalStore} {
 		t.Run(name, func(t *testing.T) {

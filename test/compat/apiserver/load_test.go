@@ -17,6 +17,7 @@ import (
 	"github.com/go-logr/logr"
 	"k8s.io/klog/v2"
 
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -30,24 +31,22 @@ type shape struct {
 	phase    time.Duration
 }
 
-// TestLoad puts the load of a large cluster on a real kube-apiserver, with Holdfast and with etcd in turns, and prints what it has cost.
+// TestLoad puts the load of a large cluster on a real kube-apiserver, with each store in turn, and prints what it has cost.
 // docs/development/kubernetes-tests.md describes the load and the rows.
 func TestLoad(t *testing.T) {
-	if os.Getenv("HOLDFAST_LOAD") == "" {
-		t.Skip("make test-kubernetes-load runs it")
-	}
 	klog.SetLogger(logr.Discard())
 	s := shape{
-		objects: setting(t, "OBJECTS", 10_000), watchers: setting(t, "WATCHERS", 200), nodes: setting(t, "NODES", 2000),
-		steady: setting(t, "STEADY", 200), offered: setting(t, "RATE", 13_000), phase: time.Duration(setting(t, "PHASE", 10)) * time.Second,
-	}
-	if s.nodes%s.watchers != 0 {
-		t.Fatalf("NODES (%d) has to be a multiple of WATCHERS (%d)", s.nodes, s.watchers)
+		objects:  sample.Pick(1000, 10_000),
+		watchers: sample.Pick(50, 200),
+		nodes:    sample.Pick(200, 2000),
+		steady:   200,
+		offered:  13_000,
+		phase:    sample.Pick(5*time.Second, 10*time.Second),
 	}
 	apiserver := program(t, "kube-apiserver")
 	var all report
-	for turn := range setting(t, "TURNS", 2) {
-		for _, store := range stores {
+	for turn := range sample.Pick(1, 2) {
+		for _, store := range stores() {
 			name := fmt.Sprint(store, " ", turn+1)
 			t.Run(name, func(t *testing.T) {
 				all.columns, all.store = append(all.columns, name), store
@@ -101,7 +100,7 @@ func (s shape) turn(t *testing.T, store string, r *report) {
 		if steady {
 			at = fmt.Sprintf("%d per second, steady: ", rate)
 			if took > s.phase+s.phase/10 {
-				f.fail("the updates of %s took %s: STEADY is too high for this machine", s.phase, took)
+				f.fail("the updates of %s took %s: the store or this machine is too slow", s.phase, took)
 			}
 		}
 		r.add(at+"updates per second", "%.0f", n/max(took, s.phase).Seconds())

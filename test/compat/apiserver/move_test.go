@@ -18,6 +18,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -33,10 +34,10 @@ func (c *cluster) importFlags(data string) []string {
 }
 
 // TestMigrationLosesNoWrite moves a kube-apiserver from etcd to Holdfast as docs/guides/migrating-from-etcd.md says, and back to etcd as docs/cluster/backup.md
-// does, while clients work. OBJECTS is how many there are before it begins.
+// does, while clients work.
 func TestMigrationLosesNoWrite(t *testing.T) {
-	klog.SetLogger(logr.Discard()) // clients that find no API server say so
-	objects := setting(t, "OBJECTS", 2000)
+	klog.SetLogger(logr.Discard())                                   // clients that find no API server say so
+	objects := sample.Pick(500, 2000)                                // before the migration begins
 	etcdctl, etcdutl := program(t, "etcdctl"), program(t, "etcdutl") // a build must not count as downtime
 	c := newCluster(t)
 	etcd := c.startStore("etcd", "original")

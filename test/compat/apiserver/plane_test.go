@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -63,8 +64,8 @@ resources:
 `), 0o600))
 }
 
-// stores lists the stores that are compared.
-var stores = []string{"Holdfast", "etcd"}
+// stores returns the stores to test. The full size adds etcd, for a comparison.
+func stores() []string { return sample.Pick([]string{"Holdfast"}, []string{"Holdfast", "etcd"}) }
 
 // startStore starts one of the stores on a data directory below Dir.
 func (c *cluster) startStore(name, data string, flags ...string) *testkit.Process {

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -37,20 +36,6 @@ func nodePrograms(t *testing.T, store string) string {
 	}
 	check(t, os.Symlink(program(t, store), filepath.Join(dir, "etcd")))
 	return dir
-}
-
-// setting returns the positive number that a variable of the environment has, or else the usual one.
-func setting(t *testing.T, variable string, usual int) int {
-	t.Helper()
-	text := os.Getenv(variable)
-	if text == "" {
-		return usual
-	}
-	n, err := strconv.Atoi(text)
-	if err != nil || n <= 0 {
-		t.Fatalf("%s is %q, not a positive number", variable, text)
-	}
-	return n
 }
 
 // stopStore stops a store that must still be running.

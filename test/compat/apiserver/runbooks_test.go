@@ -14,12 +14,13 @@ import (
 )
 
 // TestRunbooks types the commands of docs/cluster/etcd-runbooks.md, which are those of Kubernetes' own documentation, on nodes that a
-// real kubeadm has set up. It runs on etcd too, to show that the procedures are etcd's.
+// real kubeadm has set up. At the full size, it runs on etcd too, to show that the procedures are etcd's.
 func TestRunbooks(t *testing.T) {
 	if os.Getuid() != 0 {
-		t.Skip("kubeadm wants to be root")
+		t.Fatal("kubeadm needs root")
 	}
-	for _, store := range []string{"holdfast", "etcd"} {
+	for _, store := range stores() {
+		store := strings.ToLower(store)
 		t.Run(store+"/one", func(t *testing.T) { oneMember(newSite(t, store)) })
 		t.Run(store+"/three", func(t *testing.T) { threeMembers(newSite(t, store)) })
 	}

@@ -193,16 +193,13 @@ var storageCases = []storageCase{
 	}},
 }
 
-// TestStorage runs the tests that Kubernetes exports for implementations of its storage, each on a new Holdfast and on a new etcd.
+// TestStorage runs the tests that Kubernetes exports for implementations of its storage, each on a new store.
 // It does so twice: with lists read by RangeStream, and in pages, as API servers before 1.37 read them.
 func TestStorage(t *testing.T) {
-	if os.Getenv("HOLDFAST_STORAGE") == "" {
-		t.Skip("make test-conformance-k8s-storage runs it")
-	}
 	klog.SetLogger(logr.Discard()) // the layer logs the errors that the suite provokes
 	exported := storageFunctions(t)
 	table := "| store | lists | passed | failed | skipped | not run | of |\n|---|---|---|---|---|---|---|\n"
-	for _, store := range stores {
+	for _, store := range stores() {
 		for _, lists := range []string{"streamed", "paged"} {
 			outcomes := map[string]string{}
 			t.Run(store+"/"+lists, func(t *testing.T) {

@@ -16,20 +16,22 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const (
-	shopDeployments = 200
-	shopPath        = "/api/v1/namespaces/shop"
-	shopAppsPath    = "/apis/apps/v1/namespaces/shop"
-	shopIngresses   = "/apis/networking.k8s.io/v1/namespaces/shop/ingresses"
+	shopPath      = "/api/v1/namespaces/shop"
+	shopAppsPath  = "/apis/apps/v1/namespaces/shop"
+	shopIngresses = "/apis/networking.k8s.io/v1/namespaces/shop/ingresses"
 
 	nodePortService = `{"metadata":{"name":"web"},"spec":{"type":"NodePort","ports":[{"port":80,"nodePort":30080}]}}`
 
 	// controllerPatience is how long the controllers may take for all objects, at their default rate.
 	controllerPatience = 5 * time.Minute
 )
+
+func shopDeployments() int { return sample.Pick(20, 200) }
 
 // TestUndoBringsBackWorkingDeployments follows the manual while a real controller manager runs, whose
 // garbage collector deletes every object that returns before its owner.
@@ -62,12 +64,12 @@ func TestUndoBringsBackWorkingDeployments(t *testing.T) {
 	}
 
 	// Nothing signals that the garbage collector has no more work.
-	for range 12 {
+	for range sample.Pick(3, 12) {
 		<-time.After(10 * time.Second)
 		later := p.identities()
 		for name, uid := range restored {
 			if later[name] != uid {
-				t.Fatalf("%s has been deleted again, want all objects to stay for two minutes", name)
+				t.Fatalf("%s has been deleted again, want all objects to stay", name)
 			}
 		}
 	}
@@ -109,7 +111,9 @@ func TestUndoBringsBackATerminatingNamespace(t *testing.T) {
 	}
 
 	t.Run("node ports", func(t *testing.T) {
-		testkit.Needs(t, "kubectl")
+		_, err := exec.LookPath("kubectl")
+		check(t, err)
+
 		want := ""
 		if status, _ := p.try(http.MethodPost, "/api/v1/namespaces/default/services", nodePortService); status == http.StatusCreated {
 			want = "30080\n" // The API server has not repaired its allocations yet.
@@ -189,7 +193,7 @@ func newControlledPlane(t *testing.T) controlledPlane {
 
 // fillShop creates the Deployments, a ConfigMap and a Secret that each owns, a Service and an Ingress.
 func (p controlledPlane) fillShop() {
-	for i := range shopDeployments {
+	for i := range shopDeployments() {
 		name := fmt.Sprint("web-", i)
 		var created shopObject
 		check(p.t, json.Unmarshal([]byte(p.send(http.MethodPost, shopAppsPath+"/deployments", fmt.Sprintf(
@@ -254,8 +258,8 @@ func (p controlledPlane) reconciled() error {
 				served[refs[0].UID] = o.Metadata.UID
 			}
 		}
-		if len(objects) != shopDeployments || len(served) != shopDeployments {
-			return fmt.Errorf("%d %s serve %d owners, want %d", len(objects), filepath.Base(path), len(served), shopDeployments)
+		if len(objects) != shopDeployments() || len(served) != shopDeployments() {
+			return fmt.Errorf("%d %s serve %d owners, want %d", len(objects), filepath.Base(path), len(served), shopDeployments())
 		}
 
 		clear(owners)

@@ -6,6 +6,7 @@ require (
 	github.com/stretchr/testify v1.12.1
 	go.etcd.io/etcd/etcdutl/v3 v3.7.5
 	go.etcd.io/etcd/tests/v3 v3.7.5
+	holdfast.dev/holdfast v0.0.0
 )
 
 require (
@@ -97,3 +98,5 @@ tool (
 	go.etcd.io/etcd/etcdutl/v3
 	go.etcd.io/etcd/server/v3
 )
+
+replace holdfast.dev/holdfast => ../harness

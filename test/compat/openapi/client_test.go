@@ -1,7 +1,7 @@
 //go:build openapi
 
 // Package openapi tests the documents about the HTTP API with public tools. It compiles only together
-// with the client that `make test-openapi` generates from docs/reference/openapi.yaml.
+// with the client that `make verify ONLY=openapi` generates from docs/reference/openapi.yaml.
 package openapi
 
 import (

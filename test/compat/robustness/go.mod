@@ -11,6 +11,7 @@ require (
 	github.com/stretchr/testify v1.12.1
 	go.etcd.io/etcd/tests/v3 v3.7.5
 	go.etcd.io/gofail v0.2.0
+	holdfast.dev/holdfast v0.0.0
 )
 
 require (
@@ -95,3 +96,5 @@ require (
 	k8s.io/utils v0.0.0-20260108192941-914a6e750570 // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
+
+replace holdfast.dev/holdfast => ../harness

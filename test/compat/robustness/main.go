@@ -15,29 +15,34 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"syscall"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
+// lastRelease is the commit that the first member runs with -mixed.
+const lastRelease = "22739537"
+
 type options struct {
-	source, list, results, lazyfs, run, plant, mixed string
-	runs, tries                                      int
-	quick, keep                                      bool
-	timeout                                          time.Duration
+	source, list, results, lazyfs, run, plant string
+	runs, tries                               int
+	mixed, keep                               bool
+	timeout                                   time.Duration
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.source, "source", "../../..", "the source tree of Holdfast to judge")
-	flag.StringVar(&o.list, "scenarios", "scenarios.txt", "the list of scenarios: a name, run or quick or out, a reason")
+	flag.StringVar(&o.list, "scenarios", "scenarios.txt", "the list of scenarios: a name, run or gate or out, a reason")
 	flag.StringVar(&o.results, "results", "", "where the reports of failed runs are kept (default: a temporary directory)")
 	flag.StringVar(&o.lazyfs, "lazyfs", "", "the lazyfs program; without it the scenarios on LazyFS are left out")
-	flag.StringVar(&o.run, "run", "", "only scenarios whose name matches this regular expression")
-	flag.StringVar(&o.plant, "plant", "", "plant this bug of internal/base/faultinject (drop-event, local-read, …) in every member, to see that the suite finds it")
-	flag.StringVar(&o.mixed, "mixed", "", "run the first member of each cluster from this commit, and leave out the scenarios with one member")
-	flag.IntVar(&o.runs, "runs", 3, "judged runs of each scenario")
+	flag.StringVar(&o.run, "run", "", "only scenarios whose name matches this regular expression, instead of the sample")
+	flag.StringVar(&o.plant, "plant", "", "plant this bug of internal/base/faultinject (drop-event, local-read, …) in every member, and succeed only if the suite finds it")
+	flag.BoolVar(&o.mixed, "mixed", false, "run the first member of each cluster from the last release, and leave out the scenarios with one member")
+	flag.IntVar(&o.runs, "runs", sample.Pick(1, 3), "judged runs of each scenario")
 	flag.IntVar(&o.tries, "tries", 4, "runs for one that is judged: those with too little traffic are made again")
-	flag.BoolVar(&o.quick, "quick", false, "only the scenarios that the list marks as quick, one run each")
 	flag.BoolVar(&o.keep, "keep", false, "keep the working directory and print its name")
 	flag.DurationVar(&o.timeout, "timeout", 10*time.Minute, "bound on one run")
 	flag.Parse()
@@ -54,12 +59,12 @@ func run(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
+	if o.plant != "" && o.run == "" {
+		return errors.New("-plant needs -run, which selects the scenarios that must find the bug")
+	}
 	pick, err := regexp.Compile(o.run)
 	if err != nil {
 		return fmt.Errorf("-run: %w", err)
-	}
-	if o.quick {
-		o.runs = 1
 	}
 	dir, err := os.MkdirTemp("", "holdfast-robustness-")
 	if err != nil {
@@ -70,6 +75,9 @@ func run(ctx context.Context, o options) error {
 	} else {
 		defer os.RemoveAll(dir)
 	}
+	if o.results == "" && o.plant != "" {
+		o.results = filepath.Join(dir, "results") // The failure is expected, so its report is not kept.
+	}
 	if o.results == "" {
 		if o.results, err = os.MkdirTemp("", "holdfast-robustness-results-"); err != nil {
 			return err
@@ -78,10 +86,17 @@ func run(ctx context.Context, o options) error {
 	if o.results, err = filepath.Abs(o.results); err != nil {
 		return err
 	}
-	b := &bench{dir: dir, results: o.results, lazyfs: o.lazyfs, plant: o.plant, mixed: o.mixed}
+	b := &bench{dir: dir, results: o.results, lazyfs: o.lazyfs, plant: o.plant}
+	if o.mixed {
+		b.mixed = lastRelease
+	}
 	if err := b.prepare(ctx, o.source); err != nil {
 		return err
 	}
+	if o.plant != "" {
+		return b.findPlanted(ctx, slices.DeleteFunc(list, func(s scenario) bool { return !pick.MatchString(s.name) }), o)
+	}
+
 	var table []*tally
 	for _, s := range list {
 		if !pick.MatchString(s.name) {
@@ -92,9 +107,9 @@ func run(ctx context.Context, o options) error {
 		switch {
 		case s.kind == kindOut:
 			t.out = s.reason
-		case o.quick && s.kind != kindQuick:
-			t.out = "not quick"
-		case o.mixed != "" && !s.clustered():
+		case o.run == "" && !sample.Full() && s.kind != kindGate:
+			t.out = "only at the full size"
+		case o.mixed && !s.clustered():
 			t.out = "one member cannot be mixed"
 		case s.lazyfs() && o.lazyfs == "":
 			t.out = "no -lazyfs given"
@@ -120,6 +135,7 @@ func (b *bench) repeat(ctx context.Context, t *tally, o options) {
 			fmt.Printf("%-10s %6.1fs  %s  %s  snapshot %v\n", r.outcome, r.took.Seconds(), t.scenario.name, r.failpoint, r.snapshot)
 			if r.outcome == failed {
 				fmt.Println(r.why)
+				fmt.Println("rerun:", rerun(t.scenario, o))
 			}
 			if r.outcome != idle || ctx.Err() != nil {
 				break
@@ -129,4 +145,39 @@ func (b *bench) repeat(ctx context.Context, t *tally, o options) {
 			return
 		}
 	}
+}
+
+// rerun returns the command that repeats a scenario. The suite has no seed, so it takes several runs.
+func rerun(s scenario, o options) string {
+	command := fmt.Sprintf("go -C test/compat/robustness run . -run '^%s$' -runs 3", s.name)
+	if o.mixed {
+		command += " -mixed"
+	}
+	if s.lazyfs() {
+		command += fmt.Sprintf(" -lazyfs %q", o.lazyfs)
+	}
+	return command
+}
+
+// findPlanted returns an error unless a checker rejects the history of one of the scenarios.
+func (b *bench) findPlanted(ctx context.Context, list []scenario, o options) error {
+	if len(list) == 0 {
+		return errors.New("no scenario matches")
+	}
+
+	for range o.tries {
+		for _, s := range list {
+			r := b.once(ctx, s, o.timeout)
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+
+			fmt.Printf("%-10s %6.1fs  %s\n%s\n", r.outcome, r.took.Seconds(), s.name, r.why)
+			if r.violated() {
+				fmt.Printf("planted bug found: %s by %s\n", o.plant, s.name)
+				return nil
+			}
+		}
+	}
+	return fmt.Errorf("no checker has found the planted bug %s in %d tries", o.plant, o.tries)
 }

@@ -163,6 +163,19 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+func TestOnlyACheckerFindsAPlantedBug(t *testing.T) {
+	for why, want := range map[string]bool{
+		"    main_test.go:126: watch: broke Reliable":        true,
+		"    main_test.go:126: linearization: illegal":       true,
+		"    main_test.go:126: assumptions: empty database":  false,
+		"it did not end:\npanic: test timed out after 10m0s": false,
+	} {
+		if got := (result{outcome: failed, why: why}).violated(); got != want {
+			t.Errorf("%q counts as a violation: %t, want %t", why, got, want)
+		}
+	}
+}
+
 func TestReport(t *testing.T) {
 	good, bad, slow, out := &tally{scenario: scenario{name: "good"}}, &tally{scenario: scenario{name: "bad"}}, &tally{scenario: scenario{name: "slow"}}, &tally{scenario: scenario{name: "out"}, out: "because"}
 	good.add(result{outcome: passed})

@@ -21,9 +21,9 @@ import (
 
 // The kinds of lines in the list of scenarios.
 const (
-	kindRun   = "run"
-	kindQuick = "quick" // is also run by -quick
-	kindOut   = "out"   // is left out, for a reason
+	kindRun  = "run"
+	kindGate = "gate" // is also in the sample of `make verify`
+	kindOut  = "out"  // is left out, for a reason
 )
 
 type scenario struct{ name, kind, reason string }
@@ -48,8 +48,8 @@ func readList(path string) ([]scenario, error) {
 			continue
 		}
 		fields := strings.Fields(line)
-		if len(fields) < 3 || !slices.Contains([]string{kindRun, kindQuick, kindOut}, fields[1]) {
-			return nil, fmt.Errorf("%s:%d: want NAME run|quick|out REASON", path, i+1)
+		if len(fields) < 3 || !slices.Contains([]string{kindRun, kindGate, kindOut}, fields[1]) {
+			return nil, fmt.Errorf("%s:%d: want NAME run|gate|out REASON", path, i+1)
 		}
 		list = append(list, scenario{fields[0], fields[1], strings.Join(fields[2:], " ")})
 	}
@@ -71,6 +71,13 @@ type result struct {
 	snapshot  bool // some member received one
 	took      time.Duration
 }
+
+// violation matches the verdict of one of the suite's three checkers.
+var violation = regexp.MustCompile(`main_test\.go:\d+: (linearization|watch|serializable): `)
+
+// violated reports whether a checker has rejected the history. A run can also fail for other reasons,
+// such as a member that does not start.
+func (r result) violated() bool { return r.outcome == failed && violation.MatchString(r.why) }
 
 // event is a line of `go tool test2json`.
 type event struct{ Action, Test, Output string }

@@ -73,7 +73,7 @@ func runApart(ctx context.Context, dir string, o options) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("the suite ended early: %w", ctx.Err())
 	}
-	return judgeApart(results, listed, o.pattern == "")
+	return errors.Join(judgeApart(results, listed, o.pattern == ""), o.checkSample(results))
 }
 
 // copyExample puts etcd's example of a configuration file where a test looks for it. It is in the module at the root of etcd's tree.

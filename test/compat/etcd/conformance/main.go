@@ -2,6 +2,8 @@
 // replaces etcd, and compares the outcome with the list of expected skips. With -suite e2e it runs etcd's other suite, of which
 // some tests look into etcd's own files: those that -run names, or with -apart all of them, against a list of known failures.
 //
+// Without -run, it runs the tests that the directory samples lists for the suite. HOLDFAST_FULL=1 selects the whole suite.
+//
 // It builds what it needs from the pinned modules, lays out the tree that the suite expects in a temporary directory,
 // and runs the suite there. Every test must pass, except those that the suite itself skips and that the list names with a reason. It is
 // an error too if a listed test passes, if an unlisted one is skipped, or if a test has disappeared.
@@ -34,6 +36,7 @@ func main() {
 		suite   = flag.String("suite", "common", "common, or e2e, which needs -run or -apart")
 		pattern = flag.String("run", "", "only tests whose name matches this regular expression; the list of skips is then not held against the run")
 		minimal = flag.Bool("minimal", false, "only the smaller set of cluster shapes (E2E_TEST_MINIMAL)")
+		short   = flag.Bool("short", false, "run the sample of CI instead of that of make verify")
 		expect  = flag.String("skips", "suite-skips.txt", "the list of expected skips: a test name, white space, a reason")
 		apart   = flag.Int("apart", 0, "with -suite e2e: run each test in namespaces of its own, this many at once, and hold the run against -failures")
 		known   = flag.String("failures", "e2e-failures.txt", "the list of tests that do not pass, for -apart: a test name, white space, a reason")
@@ -43,7 +46,7 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := run(ctx, options{binary: *binary, suite: *suite, pattern: *pattern, minimal: *minimal, skips: *expect, apart: *apart, failures: *known, keep: *keep, timeout: *timeout})
+	err := run(ctx, options{binary: *binary, suite: *suite, pattern: *pattern, minimal: *minimal, short: *short, skips: *expect, apart: *apart, failures: *known, keep: *keep, timeout: *timeout})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "conformance:", err)
 		os.Exit(1)
@@ -54,7 +57,8 @@ type options struct {
 	binary, suite, pattern, skips string
 	failures                      string
 	apart                         int
-	minimal, keep                 bool
+	minimal, short, keep          bool
+	sampled                       []string // the names of the tests, if the run is a sample
 	timeout                       time.Duration
 }
 
@@ -64,6 +68,9 @@ func run(ctx context.Context, o options) error {
 	}
 	if !(o.suite == "common" && o.apart == 0 || o.suite == "e2e" && (o.pattern != "" || o.apart > 0)) {
 		return errors.New("-suite is common, or e2e together with -run or -apart; -apart is for e2e only")
+	}
+	if err := o.selectSample("samples"); err != nil {
+		return err
 	}
 	skips, err := readSkips(o.skips)
 	if err != nil {
@@ -91,7 +98,7 @@ func run(ctx context.Context, o options) error {
 	if err != nil && len(results) == 0 {
 		return fmt.Errorf("the suite did not run: %w\n%s", err, output)
 	}
-	return judge(results, skips, o.pattern == "", err)
+	return errors.Join(judge(results, skips, o.pattern == "", err), o.checkSample(results))
 }
 
 // layOut builds the programs into dir/bin and copies the fixtures to where the suite looks for them.
