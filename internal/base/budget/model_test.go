@@ -1,13 +1,10 @@
 package budget_test
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -16,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/turns"
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 const (
@@ -39,18 +37,12 @@ const (
 // that stall, give up and retry. Every caller that keeps trying must be served, only a reader that has
 // stalled may be cut, and every count must return to zero.
 //
-// HOLDFAST_MODEL_SEEDS sets the number of seeds. A seed determines the callers and their choices, but
-// not the order of goroutines that wake at the same instant.
+// A seed determines the callers and their choices, but not the order of goroutines that wake at the
+// same instant.
 func TestModel(t *testing.T) {
-	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("HOLDFAST_MODEL_SEEDS"), "40"), 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for seed := range seeds {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { runModel(t, seed) })
-		})
-	}
+	sample.RunSeeds(t, "internal/base/budget", sample.Pick(40, 1000), func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { runModel(t, seed) })
+	})
 }
 
 // member is the queue and the budget of one member, and the record of its callers.

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // The model runs the real decisions against an abstract Raft. A host queries one peer per step, so
@@ -298,13 +297,14 @@ func runModel(seed uint64, flaw string, counts map[action]int) error {
 
 func TestModelKeepsOneClusterAndRecovers(t *testing.T) {
 	t.Parallel()
-	seeds, _ := strconv.ParseUint(cmp.Or(os.Getenv("HOLDFAST_MODEL_SEEDS"), "3000"), 10, 64)
-	counts := map[action]int{}
-	for seed := range seeds {
+	seeds, counts := 0, map[action]int{}
+	for seed := range sample.Seeds(sample.Pick(3000, 50_000)) {
 		if err := runModel(seed, "", counts); err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatalf("seed %d: %v\nrerun: %s=%[1]d go test -count=1 -v -run '^%[4]s$' ./internal/server/deployment", seed, err, sample.SeedVariable, t.Name())
 		}
+		seeds++
 	}
+
 	t.Logf("%d seeds: %d bootstraps, %d join requests, %d discarded members, %d forced recoveries", seeds, counts[actBootstrap], counts[actJoin], counts[actDiscard], counts[actForce])
 	if counts[actDiscard] == 0 || counts[actForce] == 0 {
 		t.Error("the seeds do not reach every action")

@@ -2,7 +2,6 @@ package rebuild
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -24,41 +23,34 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // The model generates families of clusters that share a backup destination, and restores them. This
 // file has the events, and model_check_test.go has the properties.
 
-var (
-	modelSeeds = flag.Int("seeds", 60, "number of families that TestModel generates")
-	firstSeed  = flag.Int("first-seed", 0, "seed of the first family")
-)
-
 func TestModel(t *testing.T) {
 	t.Parallel()
-	for seed := *firstSeed; seed < *firstSeed+*modelSeeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			f := newFamily(t, uint64(seed))
-			for range 8 + f.IntN(14) {
-				f.step()
-				// The outcome depends on which cluster has written last.
-				if len(f.writable()) > 1 && f.IntN(3) == 0 {
-					f.checkAnyPoint()
-				}
+	sample.RunSeeds(t, "internal/server/rebuild", sample.Pick(60, 1000), func(t *testing.T, seed uint64) {
+		f := newFamily(t, seed)
+		for range 8 + f.IntN(14) {
+			f.step()
+			// The outcome depends on which cluster has written last.
+			if len(f.writable()) > 1 && f.IntN(3) == 0 {
+				f.checkAnyPoint()
 			}
-			if f.IntN(3) == 0 {
-				f.passDays(nil)
-				f.passDays(nil)
-			}
-			f.checkChoice()
-			f.checkRequestIsInert()
-			f.checkSuperseded()
-			for _, p := range f.points() {
-				f.restoreAndDiscard(p, f.listedCodes(p))
-			}
-		})
-	}
+		}
+		if f.IntN(3) == 0 {
+			f.passDays(nil)
+			f.passDays(nil)
+		}
+		f.checkChoice()
+		f.checkRequestIsInert()
+		f.checkSuperseded()
+		for _, p := range f.points() {
+			f.restoreAndDiscard(p, f.listedCodes(p))
+		}
+	})
 }
 
 const maxClusters = 4

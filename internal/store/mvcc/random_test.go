@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -13,30 +12,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
-var (
-	seedFlag  = flag.Uint64("mvcc.seed", 0, "run the random comparison with this seed only")
-	stepsFlag = flag.Int("mvcc.steps", 250, "batches of each random comparison")
-)
+// randomSteps is the number of batches in each random comparison.
+const randomSteps = 250
 
 // TestRandomAgainstModel compares two spaces, which sweep, flush, reopen and are repaired at different
 // moments, with each other and with the naive model, after and inside random batches.
 func TestRandomAgainstModel(t *testing.T) {
-	if *seedFlag != 0 {
-		runRandom(t, *seedFlag, *stepsFlag)
-		return
-	}
-	seeds := uint64(24)
+	seeds := sample.Pick(24, 500)
 	if testing.Short() {
 		seeds = 4
 	}
-	for seed := uint64(1); seed <= seeds; seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			runRandom(t, seed, *stepsFlag)
-		})
-	}
+	sample.RunSeeds(t, "internal/store/mvcc", seeds, runRandom)
 }
 
 type instance struct {
@@ -95,19 +84,14 @@ type trial struct {
 	unrelated bool
 }
 
-func runRandom(t *testing.T, seed uint64, steps int) {
-	defer func() {
-		if t.Failed() {
-			t.Logf("again with: go test ./internal/store/mvcc -run TestRandomAgainstModel -mvcc.seed=%d -mvcc.steps=%d", seed, steps)
-		}
-	}()
+func runRandom(t *testing.T, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 77))
 	c := &trial{t: t, r: r, m: newModel(), wide: seed%2 == 0, large: seed%4 >= 2, keyN: 40 << (seed % 6), small: indexLimits{int64(4 + r.IntN(7)), int64(4 + r.IntN(4))}}
 	for i := range c.x {
 		c.x[i] = openInstance(t, vfs.NewMem(), c.small)
 		defer func() { c.x[i].close(t) }()
 	}
-	for range steps {
+	for range randomSteps {
 		c.batch()
 		if t.Failed() {
 			return
