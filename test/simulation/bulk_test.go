@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -15,6 +16,8 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // verdict is the result of one seed, which a child process prints on a separate line.
@@ -29,107 +32,148 @@ type verdict struct {
 
 const verdictMark = "@@ "
 
-// TestSeeds runs SIM_SEEDS seeds, beginning with SIM_FIRST, in SIM_PROCS concurrent processes. With SIM_STOP=1 it stops at the first failure. Every tenth seed
-// is run again in another process, and fails if the two runs differ. SIM_MINUTES ends it early.
-func TestSeeds(t *testing.T) {
-	if os.Getenv("SIM_CHILD") != "" {
-		runSeeds(t)
-		return
-	}
-	first, count := number(t, "SIM_FIRST", 1), number(t, "SIM_SEEDS", 12)
-	total, judged, failed := bulk(t, os.Args[0], os.Environ(), first, count)
-	t.Logf("%d of %d seeds from %d on, %d failed: %s\njudged: %s", total.Seeds, count, first, len(failed), total, judgedText(judged))
-	record.Figure(t, "simulation", "%d of %d simulated clusters failed, in %.0f hours of virtual time with %d faults.",
-		len(failed), total.Seeds, float64(total.Seeds)*seedPlan(first).Duration.Hours(), total.Faults)
+// batchVariable passes a batch to a child process.
+const batchVariable = "SIM_BATCH"
+
+// batch is the consecutive seeds that one child process runs.
+type batch struct {
+	First, Count uint64
+	Flips        bool
+	Until        time.Time // if set, only the first seed may begin later
+
+	again bool // another batch has these seeds too
 }
 
-// runSeeds is a child.
-func runSeeds(t *testing.T) {
-	first, count := number(t, "SIM_FIRST", 1), number(t, "SIM_SEEDS", 1)
-	say := func(v verdict) {
-		line, err := json.Marshal(v)
-		if err != nil {
-			t.Fatal(err)
-		}
-		fmt.Printf("%s%s\n", verdictMark, line)
-	}
-	until := number(t, "SIM_UNTIL", math.MaxInt64)
-	for seed := first; seed < first+count && (seed == first || time.Now().Unix() < int64(until)); seed++ {
-		say(verdict{Seed: seed, Begun: true})
-		r := simulate(t, seedPlan(seed), nil, nil)
-		say(verdict{Seed: seed, Hash: r.hash, Stats: r.stats, Judged: r.judged, Violations: r.violations})
-	}
-}
+func (b batch) expired() bool { return !b.Until.IsZero() && time.Now().After(b.Until) }
 
 // batchSeeds is how many seeds one process runs: what engines that met a fault have left behind goes with it.
 const batchSeeds = 10
 
-// bulk runs seeds in child processes of a test binary and reports those that fail.
-func bulk(t *testing.T, binary string, env []string, first, count uint64) (total stats, judged map[string]int, failed []uint64) {
-	procs := number(t, "SIM_PROCS", 2)
-	stop := os.Getenv("SIM_STOP") == "1"
-	until := time.Now().Add(time.Duration(number(t, "SIM_MINUTES", 1<<20)) * time.Minute)
-	env = append(slices.Clone(env), fmt.Sprintf("SIM_UNTIL=%d", until.Unix()))
-	type batch struct {
-		first, count uint64
-		again        bool
+// processors is the number of concurrent child processes. It is read before TestMain lowers it.
+var processors = runtime.GOMAXPROCS(0)
+
+// TestSeeds runs seeds in child processes. It is also the test that such a process runs.
+func TestSeeds(t *testing.T) {
+	if text := os.Getenv(batchVariable); text != "" {
+		var b batch
+		testkit.Check(t, json.Unmarshal([]byte(text), &b))
+		runBatch(t, b)
+		return
 	}
+
+	count := sample.Pick[uint64](16, 1000)
+	if testing.Short() {
+		count = 12
+	}
+	total := bulk(t, count, false)
+	record.Figure(t, "simulation", "%s", total)
+}
+
+// TestSeedsWithFlips is like TestSeeds, but bits flip continuously. Even seeds flip many bits, and odd
+// seeds flip bits on all members at once.
+func TestSeedsWithFlips(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a seed with continuous bit flips takes a minute")
+	}
+	total := bulk(t, sample.Pick[uint64](2, 60), true)
+	record.Figure(t, "simulation", "With continuous bit flips, %s", total)
+}
+
+// runBatch prints the verdicts of a child process.
+func runBatch(t *testing.T, b batch) {
+	say := func(v verdict) {
+		line, err := json.Marshal(v)
+		testkit.Check(t, err)
+		fmt.Printf("%s%s\n", verdictMark, line)
+	}
+	for seed := b.First; seed < b.First+b.Count && (seed == b.First || !b.expired()); seed++ {
+		say(verdict{Seed: seed, Begun: true})
+		r := simulate(t, seedPlan(seed, b.Flips), nil, nil)
+		say(verdict{Seed: seed, Hash: r.hash, Stats: r.stats, Judged: r.judged, Violations: r.violations})
+	}
+}
+
+// tally collects the verdicts of concurrent child processes.
+type tally struct {
+	t     *testing.T
+	flips bool
+
+	mu     sync.Mutex
+	stats  stats
+	judged map[string]int
+	hashes map[uint64]string
+	failed map[uint64]bool
+}
+
+func (c *tally) add(v verdict, again bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	known := cmp.Or(c.hashes[v.Seed], v.Hash)
+	c.hashes[v.Seed] = known
+	if len(v.Violations) == 0 && known != v.Hash {
+		v.Violations = []string{fmt.Sprintf("another run had the trace hash %s, this one %s", known, v.Hash)}
+	}
+	if len(v.Violations) > 0 && !c.failed[v.Seed] {
+		c.failed[v.Seed] = true
+		c.t.Errorf("seed %d: %s", v.Seed, some(v.Violations))
+		c.t.Logf("rerun: %s", rerun(v.Seed, c.flips))
+	}
+	if again {
+		return
+	}
+
+	c.stats.add(v.Stats)
+	c.stats.Seeds++
+	for what, n := range v.Judged {
+		c.judged[what] += n
+	}
+	if c.stats.Seeds%100 == 0 {
+		fmt.Printf("%d seeds, %d failed\n", c.stats.Seeds, len(c.failed))
+	}
+}
+
+// String returns the sentence for the report.
+func (c *tally) String() string {
+	hours := float64(c.stats.Seeds) * planOf(1).Duration.Hours()
+	return fmt.Sprintf("%d of %d simulated clusters failed, in %.0f hours of virtual time with %d faults.", len(c.failed), c.stats.Seeds, hours, c.stats.Faults)
+}
+
+// bulk runs count seeds, or in an open-ended search as many as fit, and reports those that fail. Every
+// tenth seed runs again in another process, and fails if the two runs differ.
+func bulk(t *testing.T, count uint64, flips bool) *tally {
+	total := &tally{t: t, flips: flips, judged: map[string]int{}, hashes: map[uint64]string{}, failed: map[uint64]bool{}}
 	batches := make(chan batch)
-	var mu sync.Mutex
-	hashes := map[uint64]string{}
-	judged = map[string]int{}
-	done := 0
-	take := func(v verdict, again bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		if known := hashes[v.Seed]; known == "" {
-			hashes[v.Seed] = v.Hash
-		} else if len(v.Violations) == 0 && known != v.Hash {
-			v.Violations = append(v.Violations, fmt.Sprintf("another run had the trace hash %s, this one %s", known, v.Hash))
-		} else if again {
-			return
-		}
-		if !again {
-			total.add(v.Stats)
-			total.Seeds++
-			for what, n := range v.Judged {
-				judged[what] += n
-			}
-			if done++; done%100 == 0 {
-				fmt.Printf("%d of %d seeds, %d failed\n", done, count, len(failed))
-			}
-		}
-		if len(v.Violations) > 0 {
-			failed = append(failed, v.Seed)
-			t.Errorf("seed %d: %s\nreplay: %s", v.Seed, some(v.Violations), replay(v.Seed))
-		}
-	}
 	var workers sync.WaitGroup
-	for range max(procs, 1) {
+	for range processors {
 		workers.Go(func() {
 			for b := range batches {
-				for b.count > 0 && time.Now().Before(until) {
-					next := child(t, binary, env, b.first, b.count, func(v verdict) { take(v, b.again) })
-					b.first, b.count = next, b.first+b.count-next
+				for b.Count > 0 && !b.expired() { // A process that crashes leaves a rest.
+					next := child(t, os.Args[0], os.Environ(), b, func(v verdict) { total.add(v, b.again) })
+					b.Count -= next - b.First
+					b.First = next
 				}
 			}
 		})
 	}
-	for at := first; at < first+count; at += batchSeeds {
-		mu.Lock()
-		over := stop && len(failed) > 0 || time.Now().After(until)
-		mu.Unlock()
-		if over {
-			break
-		}
-		batches <- batch{at, min(batchSeeds, first+count-at), false}
-		if !stop {
-			batches <- batch{at, 1, true}
-		}
+
+	first := uint64(sample.Seed())
+	end := first + count
+	b := batch{Flips: flips}
+	if limit := sample.Duration(); limit > 0 {
+		end = math.MaxUint64
+		b.Until = time.Now().Add(limit)
+	}
+	for b.First = first; b.First < end && !b.expired(); b.First += batchSeeds {
+		b.Count = min(batchSeeds, end-b.First)
+		batches <- b
+		batches <- batch{First: b.First, Count: 1, Flips: flips, Until: b.Until, again: true}
 	}
 	close(batches)
 	workers.Wait()
-	return total, judged, failed
+
+	t.Logf("%d seeds from %d on, %d failed: %s\njudged: %s", total.stats.Seeds, first, len(total.failed), total.stats, judgedText(total.judged))
+	return total
 }
 
 // some is the beginning of what is wrong; a replay tells all.
@@ -149,9 +193,11 @@ func some(violations []string) string {
 
 // child runs seeds in a process of their own and returns the first one that it did not come to. A process that ends without
 // having said what came of a seed fails that seed.
-func child(t *testing.T, binary string, env []string, first, count uint64, take func(v verdict)) (next uint64) {
+func child(t *testing.T, binary string, env []string, b batch, take func(v verdict)) (next uint64) {
+	text, err := json.Marshal(b)
+	testkit.Check(t, err)
 	c := exec.Command(binary, "-test.run", "^TestSeeds$", "-test.timeout", "0")
-	c.Env = append(slices.Clone(env), "SIM_CHILD=1", fmt.Sprintf("SIM_FIRST=%d", first), fmt.Sprintf("SIM_SEEDS=%d", count))
+	c.Env = append(slices.Clone(env), batchVariable+"="+string(text))
 	out, err := c.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -160,7 +206,7 @@ func child(t *testing.T, binary string, env []string, first, count uint64, take 
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
-	next = first
+	next = b.First
 	begun := false
 	var rest []string
 	lines := bufio.NewScanner(out)
@@ -182,20 +228,9 @@ func child(t *testing.T, binary string, env []string, first, count uint64, take 
 		take(v)
 	}
 	err = c.Wait()
-	if begun || next == first {
+	if begun || next == b.First {
 		take(verdict{Seed: next, Violations: []string{fmt.Sprintf("the process ended (%v) and said:\n%s", err, strings.Join(rest, "\n"))}})
 		next++
 	}
 	return next
-}
-
-// TestSame runs a few seeds twice in one process: they must do the same thing.
-func TestSame(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the trace must not depend on scheduling
-	for seed := uint64(1); seed <= number(t, "SIM_SAME", 1); seed++ {
-		a, b := simulate(t, seedPlan(seed), nil, nil), simulate(t, seedPlan(seed), nil, nil)
-		if a.hash != b.hash || a.lines != b.lines {
-			t.Errorf("seed %d: %s (%d lines) and %s (%d lines)", seed, a.hash, a.lines, b.hash, b.lines)
-		}
-	}
 }

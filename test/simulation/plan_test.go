@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"math/rand/v2"
-	"os"
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/state"
@@ -80,9 +79,9 @@ func planOf(seed uint64) plan {
 	return p
 }
 
-// seedPlan is the plan of a seed: with SIM_FLIPS=1 one in which bits flip all the time.
-func seedPlan(seed uint64) plan {
-	if os.Getenv("SIM_FLIPS") != "" {
+// seedPlan returns the plan of a seed, with or without continuous bit flips.
+func seedPlan(seed uint64, flips bool) plan {
+	if flips {
 		return flippingPlan(seed)
 	}
 	return planOf(seed)

@@ -4,11 +4,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // seedsThatFind are, for each bug that a laboratory build can plant, a seed whose simulation finds it.
@@ -26,64 +26,34 @@ func laboratory(t *testing.T) (binary string) {
 	return binary
 }
 
-// planted returns the environment of a simulation with a bug.
-func planted(bug faultinject.Bug, more ...string) []string {
-	env := slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "SIM_") })
-	return append(append(env, "HOLDFAST_LAB_PLANT="+string(bug)), more...)
-}
+// plantedAttempts is the number of seeds that may try to find a bug. A change of the program or of the
+// simulation changes what a seed does, so the known seed may miss it.
+const plantedAttempts = 200
 
-// TestPlanted has one seed find each of the bugs.
+// TestPlanted requires that a seed finds each bug. It begins with the seed that is known to find the
+// bug, and at the full size with any seed.
 func TestPlanted(t *testing.T) {
 	binary := laboratory(t)
 	for _, bug := range faultinject.Bugs() {
 		t.Run(string(bug), func(t *testing.T) {
-			seed, ok := seedsThatFind()[bug]
+			t.Parallel()
+			known, ok := seedsThatFind()[bug]
 			if !ok {
 				t.Fatal("no seed is known to find it")
 			}
-			// A change of the program or of the simulation makes other runs of the same seeds: the next ones may try too.
-			last, said := seed+9, ""
-			for ; said == "" && seed <= last; seed++ {
-				child(t, binary, planted(bug), seed, 1, func(v verdict) { said = strings.Join(v.Violations, "\n") })
-			}
-			if said == "" {
-				t.Fatalf("seeds up to %d do not find it any more: look for another one with `make test-simulate-planted`", last)
-			}
-			t.Logf("seed %d: %s", seed-1, firstLine(said))
-		})
-	}
-}
 
-func firstLine(text string) string {
-	line, _, _ := strings.Cut(text, "\n")
-	return line
-}
-
-// TestPlantedSeeds looks for each bug among the first 200 seeds and says which finds it. SIM_PLANTED=1 asks for it: it takes
-// minutes.
-func TestPlantedSeeds(t *testing.T) {
-	if os.Getenv("SIM_PLANTED") != "1" {
-		t.Skip("SIM_PLANTED=1 asks for it; `make test-simulate-planted` does")
-	}
-	most := number(t, "SIM_SEEDS", 200)
-	binary := laboratory(t)
-	for _, bug := range faultinject.Bugs() {
-		t.Run(string(bug), func(t *testing.T) {
-			t.Parallel()
-			for seed := uint64(1); seed <= most; {
-				var found *verdict
-				next := child(t, binary, planted(bug), seed, min(batchSeeds, most+1-seed), func(v verdict) {
-					if found == nil && len(v.Violations) > 0 {
-						found = &v
-					}
-				})
-				if found != nil {
-					t.Logf("found by seed %d: %s", found.Seed, firstLine(strings.Join(found.Violations, "\n")))
+			first := sample.Pick(known, uint64(sample.Seed()))
+			env := append(os.Environ(), "HOLDFAST_LAB_PLANT="+string(bug))
+			for seed := first; seed < first+plantedAttempts; seed++ {
+				var violations []string
+				child(t, binary, env, batch{First: seed, Count: 1}, func(v verdict) { violations = v.Violations })
+				if len(violations) > 0 {
+					line, _, _ := strings.Cut(violations[0], "\n")
+					t.Logf("found by seed %d, in attempt %d: %s", seed, seed-first+1, line)
 					return
 				}
-				seed = next
 			}
-			t.Errorf("not found by %d seeds", most)
+			t.Errorf("the %d seeds from %d on do not find it", plantedAttempts, first)
 		})
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/history"
 )
@@ -87,52 +87,50 @@ func simulate(t *testing.T, p plan, traceTo, verbose io.Writer) (r result) {
 	return r
 }
 
-func number(t *testing.T, name string, otherwise uint64) uint64 {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
+// goTest begins a command that runs one test of this package from the root of the repository.
+const goTest = "go -C test test -count=1 -v -timeout 0 ./simulation -run"
+
+// rerun returns the command that repeats a seed.
+func rerun(seed uint64, flips bool) string {
+	command := fmt.Sprintf("%s=%d %s '^TestSeed$'", sample.SeedVariable, seed, goTest)
+	if flips {
+		return "SIM_FLIPS=1 " + command
 	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s=%q: %v", name, text, err)
-	}
-	return n
+	return command
 }
 
-// replay says how to see a seed again.
-func replay(seed uint64) string {
-	if os.Getenv("SIM_FLIPS") != "" {
-		return fmt.Sprintf("SIM_FLIPS=1 SIM_SEED=%d SIM_TRACE=/tmp/trace go test -run 'TestSeed$' -v ./simulation", seed)
-	}
-	return fmt.Sprintf("SIM_SEED=%d SIM_TRACE=/tmp/trace go test -run 'TestSeed$' -v ./simulation", seed)
-}
-
-// TestSeed replays the seed SIM_SEED, or the schedule in the file SIM_SCHEDULE, and prints its trace into the file SIM_TRACE.
+// TestSeed runs one seed or schedule, and requires that a second run has the same trace.
+// docs/development/simulation.md describes the variables that it reads.
 func TestSeed(t *testing.T) {
-	seed, file := number(t, "SIM_SEED", 0), os.Getenv("SIM_SCHEDULE")
-	if seed == 0 && file == "" {
-		t.Skip("neither SIM_SEED nor SIM_SCHEDULE is set")
-	}
-	p := seedPlan(seed)
-	if file != "" {
+	p := seedPlan(uint64(sample.Seed()), os.Getenv("SIM_FLIPS") != "")
+	if file := os.Getenv("SIM_SCHEDULE"); file != "" {
 		var err error
-		if p, err = loadPlan(file); err != nil {
-			t.Fatal(err)
-		}
+		p, err = loadPlan(file)
+		testkit.Check(t, err)
 	}
 	var out io.Writer
 	if name := os.Getenv("SIM_TRACE"); name != "" {
 		f, err := os.Create(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.Check(t, err)
 		defer f.Close()
 		out = f
 	}
+
 	r := simulate(t, p, out, out)
 	t.Logf("seed %d: trace hash %s, %s; judged: %s", p.Seed, r.hash, r.stats, judgedText(r.judged))
 	for _, v := range r.violations {
 		t.Error(v)
+	}
+	if len(r.violations) > 0 {
+		if os.Getenv("SIM_SHRINK") != "" {
+			saveShrunk(t, p, r.violations[0])
+		}
+		return
+	}
+
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // The trace must not depend on scheduling.
+	if again := simulate(t, p, nil, nil); again.hash != r.hash || again.lines != r.lines {
+		t.Errorf("two runs have the trace hashes %s (%d lines) and %s (%d lines)", r.hash, r.lines, again.hash, again.lines)
 	}
 }
 

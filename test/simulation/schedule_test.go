@@ -96,7 +96,10 @@ func TestSchedules(t *testing.T) {
 			}
 			r := simulate(t, p, nil, nil)
 			for _, v := range r.violations {
-				t.Errorf("%s\nreplay: SIM_SCHEDULE=%s SIM_TRACE=/tmp/trace go test -run 'TestSeed$' -v ./simulation", v, name)
+				t.Error(v)
+			}
+			if t.Failed() {
+				t.Logf("rerun: SIM_SCHEDULE=%s %s '^TestSeed$'", name, goTest)
 			}
 		})
 	}
@@ -125,22 +128,13 @@ func TestScheduleText(t *testing.T) {
 	}
 }
 
-// TestShrink looks for a small schedule that fails as the seed SIM_SHRINK does, and writes it into testdata/schedules. It
-// runs simulations one after the other for some minutes.
-func TestShrink(t *testing.T) {
-	seed := number(t, "SIM_SHRINK", 0)
-	if seed == 0 {
-		t.Skip("SIM_SHRINK names no seed")
-	}
-	p := seedPlan(seed)
-	first := simulate(t, p, nil, nil)
-	if len(first.violations) == 0 {
-		t.Fatalf("seed %d does not fail", seed)
-	}
-	kind := violationKind(first.violations[0])
-	t.Logf("seed %d fails: %s", seed, first.violations[0])
+// saveShrunk looks for a small schedule that has the same kind of violation as p, and writes it into
+// testdata/schedules. It runs simulations one after the other for some minutes.
+func saveShrunk(t *testing.T, p plan, violation string) {
+	kind := violationKind(violation)
 	small, runs := shrink(t, p, kind)
-	name := fmt.Sprintf("testdata/schedules/seed-%d.txt", seed)
+
+	name := fmt.Sprintf("testdata/schedules/seed-%d.txt", p.Seed)
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 		t.Fatal(err)
 	}
