@@ -124,7 +124,7 @@ func reportVariants(runners []*aclRunner) error {
 		}
 	}
 	fmt.Printf("%d of %d planted weaknesses found\n", len(planted)-missed, len(planted))
-	if missed > 0 && cases >= enoughCases && settings == len(aclSettings) {
+	if missed > 0 && cases >= enoughCases && settings >= len(aclSettings) {
 		return fmt.Errorf("%d planted weaknesses were not found", missed)
 	}
 	return nil

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -31,25 +30,32 @@ type finding struct {
 	aclCases []aclCase // instead of cases, in a world of Consul's API
 }
 
-// String prints a finding so that it can be played again.
+// String describes the difference, and the cases that lead to it.
 func (f finding) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "DIFFERENCE in world %s, seen after %d cases: %s\n", f.world, f.after, f.what)
 	for _, c := range f.cases {
 		fmt.Fprintf(&b, "    # %s\n", c)
 	}
-	line, err := json.Marshal(f.cases)
-	if f.aclCases != nil {
-		for _, c := range f.aclCases {
-			fmt.Fprintf(&b, "    # %s\n", encode(c))
-		}
-		line, err = json.Marshal(f.aclCases)
+	for _, c := range f.aclCases {
+		fmt.Fprintf(&b, "    # %s\n", encode(c))
 	}
-	if err != nil {
-		line = []byte(err.Error())
-	}
-	fmt.Fprintf(&b, "  again: -world %s -replay '%s'\n", f.world, line)
 	return b.String()
+}
+
+// rerun returns the command that repeats a finding of the runner, from the root of the repository.
+func (r *runner) rerun(f finding, against string) string {
+	command := fmt.Sprintf("go -C test run ./oracle -against %s -world %s -seed %d", against, f.world, r.seed)
+	var cases string
+	switch {
+	case f.aclCases != nil:
+		cases = encode(f.aclCases)
+	case f.cases != nil:
+		cases = encode(f.cases)
+	default: // The world listeners keeps no cases.
+		return fmt.Sprintf("%s -cases %d", command, r.cases)
+	}
+	return fmt.Sprintf("%s -replay '%s'", command, strings.ReplaceAll(cases, "'", `'\''`))
 }
 
 // runner plays epochs of one world.

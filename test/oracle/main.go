@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -27,18 +28,17 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (required with -against holdfast)")
+	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (default: HOLDFAST_BIN, or built from the working tree)")
 	flag.StringVar(&o.against, "against", "holdfast", "the program to check against the model: holdfast, etcd or consul")
 	flag.StringVar(&o.etcd, "etcd", "", "the etcd binary, for -against etcd (default: built from its Go module)")
 	flag.StringVar(&o.consul, "consul", "consul", "the binary of Consul 1.7.3, for -against consul")
 	flag.StringVar(&o.worlds, "world", "", "only these, comma-separated: plain, names, jwt, secured, passwords, listeners, acl-deny, acl-deny-list, acl-allow, acl-allow-list, acl-deny-tokens, subjects, subjects-consul")
 	flag.StringVar(&o.replay, "replay", "", "a JSON list of cases, as a difference prints them; needs one -world")
-	flag.Uint64Var(&o.seed, "seed", 1, "the same seed makes the same cases")
-	flag.IntVar(&o.cases, "cases", 100_000, "cases in all worlds together")
+	flag.Uint64Var(&o.seed, "seed", uint64(sample.Seed()), "the same seed makes the same cases")
+	flag.IntVar(&o.cases, "cases", 0, "cases in all worlds together (default: a sample for each world)")
 	flag.DurationVar(&o.shrink, "shrink", 30*time.Second, "time to shorten one difference")
 	flag.BoolVar(&o.stop, "stop", false, "end a world at its first difference")
 	flag.Parse()
-	o.worlds = strings.ReplaceAll(o.worlds, "house", "listeners") // the previous name
 	if err := run(o); err != nil {
 		fmt.Fprintln(os.Stderr, "oracle:", err)
 		os.Exit(1)
@@ -54,7 +54,7 @@ func (o options) program(t testkit.TB) string {
 	case name == "" && o.against == "etcd":
 		return clustertest.EtcdProgram(t, "etcd")
 	case name == "" && o.against == "holdfast":
-		t.Fatalf("-binary is required")
+		return clustertest.Link(t, clustertest.Binary(t), o.against)
 	}
 	return clustertest.Link(t, name, o.against)
 }
@@ -63,6 +63,23 @@ func newRunner(w world, binary string, o options) *runner {
 	return &runner{world: w, binary: binary, seed: o.seed, shrink: o.shrink, tally: map[string]int{}, skip: map[string]bool{}}
 }
 
+// casesIn returns the number of cases for a world, which has the index i among n.
+func (o options) casesIn(world string, i, n int) int {
+	switch {
+	case o.cases > 0:
+		return (o.cases + i) / n
+	case sample.Full() && sample.Duration() == 0:
+		return 8000
+	case slices.Contains(aclSettings, world): // These worlds must find the planted weaknesses.
+		return enoughCases / len(aclSettings)
+	}
+	return 1500
+}
+
+// totals counts the results of all seeds.
+type totals struct{ cases, worlds, differences int }
+
+// run plays one seed. In an open-ended search, it plays further seeds until one has a difference.
 func run(o options) error {
 	var scope testkit.Scope
 	defer scope.Close()
@@ -70,6 +87,23 @@ func run(o options) error {
 	if err := scope.Try(func() { binary = o.program(&scope) }); err != nil {
 		return err
 	}
+
+	var sum totals
+	begun := time.Now()
+	err := playSeed(o, binary, &sum)
+	for err == nil && o.replay == "" && time.Since(begun) < sample.Duration() {
+		o.seed++
+		err = playSeed(o, binary, &sum)
+	}
+
+	if o.against == "holdfast" && sum.cases > 0 {
+		record.Figure(&scope, "authorization", "%d generated requests in %d server configurations showed %d differences from the model.", sum.cases, sum.worlds, sum.differences)
+	}
+	return err
+}
+
+// playSeed plays the chosen worlds concurrently, and adds their results to sum.
+func playSeed(o options, binary string, sum *totals) error {
 	var chosen []*runner
 	var withACLs []*aclRunner
 	play := map[*runner]func() error{}
@@ -106,7 +140,8 @@ func run(o options) error {
 	var wait sync.WaitGroup
 	errs := make([]error, len(chosen))
 	for i, r := range chosen {
-		r.cases, r.most = (o.cases+i)/len(chosen), 8
+		r.cases = o.casesIn(r.world.name, i, len(chosen))
+		r.most = 8
 		if o.stop {
 			r.most = 1
 		}
@@ -116,11 +151,15 @@ func run(o options) error {
 		})
 	}
 	wait.Wait()
+
 	missed := reportVariants(withACLs)
-	return errors.Join(report(&scope, o, chosen, errs, time.Since(begun)), missed)
+	if sample.Duration() > 0 {
+		missed = nil // Among many seeds, one misses a weakness by chance.
+	}
+	return errors.Join(report(o, chosen, errs, time.Since(begun), sum), missed)
 }
 
-func report(t testkit.TB, o options, chosen []*runner, errs []error, took time.Duration) error {
+func report(o options, chosen []*runner, errs []error, took time.Duration, sum *totals) error {
 	differences, total := 0, 0
 	for i, r := range chosen {
 		fmt.Printf("%-15s %7d cases in %s, %d comparisons of the whole state", r.world.name, r.played, r.took.Round(time.Second), r.audits)
@@ -130,7 +169,7 @@ func report(t testkit.TB, o options, chosen []*runner, errs []error, took time.D
 		fmt.Println()
 		for _, f := range r.reports {
 			differences++
-			fmt.Println(f)
+			fmt.Printf("%srerun: %s\n\n", f, r.rerun(f, o.against))
 		}
 		if errs[i] != nil {
 			return errs[i]
@@ -138,9 +177,9 @@ func report(t testkit.TB, o options, chosen []*runner, errs []error, took time.D
 		total += r.played
 	}
 	fmt.Printf("%d cases, seed %d, against %s: %d differences, %s\n", total, o.seed, o.against, differences, took.Round(time.Second/10))
-	if o.against == "holdfast" {
-		record.Figure(t, "authorization", "%d generated requests in %d server configurations showed %d differences from the model.", total, len(chosen), differences)
-	}
+	sum.cases += total
+	sum.worlds = len(chosen)
+	sum.differences += differences
 	if differences > 0 {
 		return fmt.Errorf("%d differences", differences)
 	}

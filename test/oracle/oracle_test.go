@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestServerMatchesModel plays a few thousand cases. `make test-oracle` plays a hundred thousand.
+// TestServerMatchesModel plays a few thousand cases. `make verify` plays more.
 func TestServerMatchesModel(t *testing.T) {
 	t.Parallel()
 	for worlds, cases := range map[string]int{"plain,names,jwt,secured,passwords,listeners": 4200, "acl-deny,acl-allow-list,subjects,subjects-consul": 2000} {
