@@ -1,17 +1,18 @@
 package lifecycle
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // privateVariable is set in the test process that has a mount namespace of its own.
@@ -19,9 +20,6 @@ const privateVariable = "LIFECYCLE_PRIVATE"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if dir := os.Getenv("LIFECYCLE_ETCD"); dir != "" { // another name of the variable
-		os.Setenv(etcdVariable, dir)
-	}
 	if code, ok := runInNamespace(); ok {
 		os.Exit(code)
 	}
@@ -47,40 +45,25 @@ func runInNamespace() (code int, ok bool) {
 	return 0, true
 }
 
-// number returns a setting from the environment.
-func number(t *testing.T, name string, fallback uint64) uint64 {
+// settingsFor returns the settings for running a plan with a binary.
+func settingsFor(t *testing.T, binary string, p plan) settings {
 	t.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return fallback
-	}
-	n, err := strconv.ParseUint(text, 10, 32)
-	if err != nil || n == 0 {
-		t.Fatalf("%s=%q is not a positive number", name, text)
-	}
-	return n
-}
+	patience, err := time.ParseDuration(cmp.Or(os.Getenv("LIFECYCLE_PATIENCE"), "3m"))
+	testkit.Check(t, err)
+	s := settings{today: binary, private: os.Getenv(privateVariable) != "", patience: patience}
 
-// settingsFor returns the settings for running plans with a binary.
-func settingsFor(t *testing.T, binary string, plans []plan) settings {
-	t.Helper()
-	s := settings{
-		today:    binary,
-		plant:    os.Getenv(plantVariable),
-		private:  os.Getenv(privateVariable) != "",
-		patience: time.Duration(number(t, "LIFECYCLE_PATIENCE", 180)) * time.Second,
-	}
-	if !s.private && plans[0].mode == serverMode {
+	if !s.private && p.mode == serverMode {
+		if !testing.Short() {
+			t.Fatal("the test needs `unshare --map-root-user --mount` to fill the backup destination")
+		}
 		t.Log("no mount namespace is available: the backup destination is never full")
 	}
-	for _, p := range plans {
-		if p.start.released {
-			s.released = clustertest.Release(t, releasedCommit())
-		}
-		if p.mode == etcdMode {
-			for _, name := range []string{"etcd", "etcdctl", "etcdutl"} {
-				s.etcd = filepath.Dir(clustertest.EtcdProgram(t, name)) // they share a directory
-			}
+	if p.start.released {
+		s.released = clustertest.Release(t, releasedCommit())
+	}
+	if p.mode == etcdMode {
+		for _, name := range []string{"etcd", "etcdctl", "etcdutl"} {
+			s.etcd = filepath.Dir(clustertest.EtcdProgram(t, name)) // they share a directory
 		}
 	}
 	return s

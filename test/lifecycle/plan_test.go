@@ -80,7 +80,7 @@ func TestServerPlansStay(t *testing.T) {
 		fmt.Fprintln(digest, p)
 	}
 	if got, want := fmt.Sprintf("%x", digest.Sum(nil)[:8]), "f43b71b670b52b1f"; got != want {
-		t.Errorf("the plans have the digest %s instead of %s; if that is intended, run `make test-lifecycle-planted` and update it", got, want)
+		t.Errorf("the plans have the digest %s instead of %s; if that is intended, run TestPlanted with HOLDFAST_FULL=1 and update it", got, want)
 	}
 }
 

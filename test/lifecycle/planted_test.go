@@ -2,7 +2,6 @@ package lifecycle
 
 import (
 	"cmp"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,45 +9,53 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 )
 
 // planted lists the bugs that revert one fix each.
 var planted = []struct {
 	bug       faultinject.Bug
-	trigger   string // a pattern for the plans that are tried first
+	plan      string // is known to find it
+	trigger   string // a pattern for the generated plans that are tried first
 	violation string // a pattern for the failure, so that no other fault counts
 }{
-	{faultinject.SpliceHistories, `copy-put-back`, `differs from the model|matches no history|has writes that the cluster lost|writes-lost`},
-	{faultinject.IgnoreGap, `file-missing`, `although the files reach`},
-	{faultinject.CommitUnwrittenCode, `rotate-backup\(destination-full`, `the operator has never seen`},
-	{faultinject.ReviveFormer, `take-over`, `both accept writes`},
-	{faultinject.RollBackKeys, `(rotate-kms|rotate-all|revoke).* restore-at`, `cannot decrypt|was revoked in step`},
-	{faultinject.StaleStandbyTrust, `follow\S* (\S+ )?rotate-ca`, `follow status .* does not show`},
+	{faultinject.SpliceHistories, "schedule issue(copy-put-back)", `copy-put-back`, `differs from the model|matches no history|has writes that the cluster lost|writes-lost`},
+	{faultinject.IgnoreGap, "schedule issue(file-missing)", `file-missing`, `although the files reach`},
+	{faultinject.CommitUnwrittenCode, "schedule rotate-backup(destination-full)", `rotate-backup\(destination-full`, `the operator has never seen`},
+	{faultinject.ReviveFormer, "schedule follow take-over", `take-over`, `both accept writes`},
+	{faultinject.RollBackKeys, "schedule rotate-kms restore-at", `(rotate-kms|rotate-all|revoke).* restore-at`, `cannot decrypt|was revoked in step`},
+	{faultinject.StaleStandbyTrust, "follow rotate-ca", `follow\S* (\S+ )?rotate-ca`, `follow status .* does not show`},
 }
 
-// TestPlanted is `make test-lifecycle-planted`: generated seeds have to find each planted bug.
+// TestPlanted requires that a plan finds each planted bug. If the known plan misses the bug, generated
+// plans may try. At the full size, only those try.
 func TestPlanted(t *testing.T) {
-	if os.Getenv("LIFECYCLE_PLANTED") == "" {
-		t.Skip("`make test-lifecycle-planted` runs it")
+	if testing.Short() {
+		t.Skip("some bugs show only after a timeout of minutes")
 	}
+	binary := clustertest.LabBinary(t)
 	// Only the seeds that start on the binary under test can have mishaps from the first step on.
 	all := slices.DeleteFunc(establishedPlans(), func(p plan) bool { return p.start.released })
+
 	for _, test := range planted {
 		t.Run(string(test.bug), func(t *testing.T) {
 			t.Parallel()
-			s := settingsFor(t, clustertest.LabBinary(t), all)
-			s.plant = string(test.bug)
 			const attempts = 6
-			for _, p := range soonest(all, regexp.MustCompile(test.trigger))[:attempts] {
-				o := runPlan(t, s, p)
+			plans := soonest(all, regexp.MustCompile(test.trigger))[:attempts]
+			if !sample.Full() {
+				plans = append(parsePlans(t, serverMode, fixedPlan{1, test.plan}), plans...)
+			}
+
+			for i, p := range plans {
+				o := runPlan(t, binary, string(test.bug), p)
 				if regexp.MustCompile(test.violation).MatchString(string(o.failure)) {
 					first, _, _ := strings.Cut(string(o.failure), "\n")
-					t.Logf("found by %s: %s", o.where(), first)
+					t.Logf("found in attempt %d by %s: %s", i+1, o.where(), first)
 					return
 				}
 				judge(t, o)
 			}
-			t.Errorf("not found by %d seeds", attempts)
+			t.Errorf("not found by %d plans", len(plans))
 		})
 	}
 }

@@ -1,12 +1,13 @@
 package lifecycle
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
+	"iter"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +17,8 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // seedsPerProcessor seeds share a processor, because a seed mostly waits.
@@ -42,20 +45,17 @@ func (o outcome) where() string {
 	return fmt.Sprintf("seed %d, step %d, %s", o.seed, o.passed+1, o.moves[o.passed])
 }
 
-// providerOf returns the key provider of a seed. If the program of that provider is missing, it
-// returns a provider that needs no program.
-func providerOf(seed uint64) string {
-	names := []string{"kms", "holdfast", "transit", "tpm"}
-	name := names[seed%4]
-	if program := map[string]string{"transit": "vault", "tpm": "swtpm"}[name]; program != "" {
-		if _, err := exec.LookPath(cmp.Or(os.Getenv(strings.ToUpper(program)), program)); err != nil {
-			name = names[seed%2]
-		}
-	}
-	return cmp.Or(os.Getenv("LIFECYCLE_PROVIDER"), name)
-}
+var providerNames = []string{"kms", "holdfast", "transit", "tpm"}
+
+// providerOf returns the key provider of a seed.
+func providerOf(seed uint64) string { return providerNames[seed%uint64(len(providerNames))] }
 
 func startProvider(t *testing.T, name string) keyProvider {
+	if program, ok := map[string]string{"transit": "vault", "tpm": "swtpm"}[name]; ok {
+		_, err := exec.LookPath(program)
+		testkit.Check(t, err)
+	}
+
 	var p interface {
 		Location() string
 		Stop()
@@ -70,21 +70,22 @@ func startProvider(t *testing.T, name string) keyProvider {
 		p = providertest.StartVault(t)
 	case "tpm":
 		p = providertest.StartTPM(t)
-	default:
-		t.Fatalf("PROVIDER=%s: write kms, holdfast, transit or tpm", name)
 	}
 	return keyProvider{location: p.Location(), stop: p.Stop, start: p.Start}
 }
 
-// runPlan executes a plan in a temporary directory.
-func runPlan(t *testing.T, s settings, p plan) (o outcome) {
+// runPlan executes a plan in a temporary directory. A laboratory binary gets the bug plant.
+func runPlan(t *testing.T, binary, plant string, p plan) (o outcome) {
+	o.plan = p
 	t.Run(fmt.Sprint("seed-", p.seed), func(t *testing.T) {
+		s := settingsFor(t, binary, p)
+		s.plant = plant
 		w := newWorld(t, s, p)
-		o.plan = p
-		if slices.ContainsFunc(p.moves, func(m move) bool { return m.step.name == "move-to-provider" }) {
+		if p.has("move-to-provider") {
 			o.provider = providerOf(p.seed)
-			w.provider = startProvider(t, o.provider) // skips the seed if the program of PROVIDER is missing
+			w.provider = startProvider(t, o.provider)
 		}
+
 		began := time.Now()
 		o.passed, o.failure = w.execute(p)
 		o.quorumLosses = w.quorumLosses
@@ -105,31 +106,56 @@ func runPlan(t *testing.T, s settings, p plan) (o outcome) {
 	return o
 }
 
-// runPlans executes plans in parallel until all are done or report returns false.
-func runPlans(t *testing.T, s settings, plans []plan, report func(outcome) (proceed bool)) {
+// has reports whether the plan has a step.
+func (p plan) has(name string) bool {
+	return slices.ContainsFunc(p.moves, func(m move) bool { return m.step.name == name })
+}
+
+// runPlans executes plans in parallel, and passes one outcome at a time to report. It begins no
+// further plan after one that could not start, because the others would lack the same program.
+func runPlans(t *testing.T, plans iter.Seq[plan], report func(outcome)) {
+	binary := clustertest.Binary(t)
+	next, stop := iter.Pull(plans)
+	defer stop()
+
 	var mu sync.Mutex
-	next := func() (p plan, ok bool) {
+	take := func() (plan, bool) {
 		mu.Lock()
 		defer mu.Unlock()
-		if ok = len(plans) > 0; ok {
-			p, plans = plans[0], plans[1:]
-		}
-		return p, ok
+		return next()
 	}
 	var workers sync.WaitGroup
-	for range number(t, "LIFECYCLE_PROCS", 2) * seedsPerProcessor {
+	for range runtime.GOMAXPROCS(0) * seedsPerProcessor {
 		workers.Go(func() {
-			for p, ok := next(); ok; p, ok = next() {
-				o := runPlan(t, s, p)
+			for p, ok := take(); ok; p, ok = take() {
+				o := runPlan(t, binary, os.Getenv(plantVariable), p)
 				mu.Lock()
-				if !report(o) {
-					plans = nil
+				report(o)
+				if !o.finished {
+					stop()
 				}
 				mu.Unlock()
 			}
 		})
 	}
 	workers.Wait()
+}
+
+// generated returns the plans of the sample's seeds: one round, or as many as a search has time for.
+func (m *mode) generated(yield func(plan) bool) {
+	var round []plan
+	for seed := range sample.Seeds(int(m.roundSeeds)) {
+		if seed == 0 {
+			continue // The first round begins with seed 1.
+		}
+		position := (seed - 1) % m.roundSeeds
+		if round == nil || position == 0 {
+			round = m.round((seed - 1) / m.roundSeeds)
+		}
+		if !yield(round[position]) {
+			return
+		}
+	}
 }
 
 // plansOf returns the plans of consecutive seeds.
@@ -146,7 +172,7 @@ func judge(t *testing.T, o outcome) {
 		t.Logf("seed %d has the key provider %s", o.seed, o.provider)
 	}
 	if !o.finished {
-		t.Logf("seed %d was NOT RUN: %s", o.seed, o.plan)
+		t.Errorf("seed %d could not start: %s", o.seed, o.plan)
 		return
 	}
 	if o.failure == "" {
@@ -155,64 +181,79 @@ func judge(t *testing.T, o outcome) {
 	}
 	t.Errorf("%s: %s\nplan: %s\n%s", o.where(), o.failure, o.plan, o.details)
 	fmt.Printf("----- script that reproduces seed %d\n%s----- end of the script\n", o.seed, o.script)
-	if dir := os.Getenv("LIFECYCLE_OUT"); dir != "" {
-		file := filepath.Join(dir, fmt.Sprintf("%s-seed-%d", o.mode.name, o.seed))
-		if err := errors.Join(os.WriteFile(file+".sh", []byte(o.script), 0o700), os.WriteFile(file+".log", o.logs, 0o600)); err != nil {
-			t.Error(err)
-		}
-		t.Logf("the script is also in %s.sh, and all logs are in %[1]s.log", file)
+
+	dir := filepath.Join(clustertest.Root(t), "bin")
+	file := filepath.Join(dir, fmt.Sprintf("%s-seed-%d", o.mode.name, o.seed))
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(file+".sh", []byte(o.script), 0o700), os.WriteFile(file+".log", o.logs, 0o600)); err != nil {
+		t.Error(err)
 	}
+	t.Logf("the script is also in %s.sh, and all logs are in %[1]s.log", file)
 }
 
-// TestSeeds is `make test-lifecycle`.
-func TestSeeds(t *testing.T) {
-	if os.Getenv("LIFECYCLE_MODE")+os.Getenv("LIFECYCLE_SEEDS") == "" {
-		t.Skip("`make test-lifecycle` runs it")
+// rerun returns the command that repeats a plan up to its failed step. The command contains the plan,
+// so that it stays valid when the planner changes.
+func (o outcome) rerun(test string) string {
+	p := o.plan
+	p.moves = p.moves[:o.passed+1]
+	variables := fmt.Sprintf("%s=%d LIFECYCLE_PLAN='%s'", sample.SeedVariable, p.seed, p)
+	if p.start.released && releasedCommit() != lastRelease {
+		variables += " LIFECYCLE_RELEASE=" + releasedCommit()
 	}
-	name := cmp.Or(os.Getenv("LIFECYCLE_MODE"), serverMode.name)
-	i := slices.IndexFunc(modes, func(m *mode) bool { return m.name == name })
-	if i < 0 {
-		t.Fatalf("MODE=%s: write server, etcd or consul", name)
+	return fmt.Sprintf("%s go -C test test -count=1 -v -timeout 0 -run '^%s$' ./lifecycle", variables, test)
+}
+
+func TestServer(t *testing.T) { testMode(t, serverMode) }
+
+func TestEtcd(t *testing.T) { testMode(t, etcdMode) }
+
+func TestConsul(t *testing.T) { testMode(t, consulMode) }
+
+// selectPlans returns the plans that the environment asks for, and whether the planner makes them.
+func selectPlans(t *testing.T, m *mode) (plans iter.Seq[plan], generated bool) {
+	switch text := os.Getenv("LIFECYCLE_PLAN"); {
+	case text != "":
+		return slices.Values(parsePlans(t, m, fixedPlan{uint64(sample.Seed()), text})), false
+	case sample.Full() || sample.Duration() > 0:
+		return m.generated, true
+	case testing.Short():
+		return slices.Values(shortPlans(t, m)), false
 	}
-	m := modes[i]
-	first := number(t, "LIFECYCLE_FIRST", 1)
-	plans := m.plansOf(first, number(t, "LIFECYCLE_SEEDS", m.roundSeeds-(first-1)%m.roundSeeds))
-	if text := os.Getenv("LIFECYCLE_PLAN"); text != "" {
-		p, err := m.parsePlan(plans[0].seed, text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		plans = []plan{p}
-	}
-	s := settingsFor(t, clustertest.Binary(t), plans)
-	began, limit := time.Now(), time.Duration(number(t, "LIFECYCLE_MINUTES", 0))*time.Minute
+	return slices.Values(parsePlans(t, m, gatePlans[m]...)), false
+}
+
+// testMode runs the selected plans of a mode, and reports what they have covered.
+func testMode(t *testing.T, m *mode) {
+	t.Parallel()
+	plans, generated := selectPlans(t, m)
 	missing := m.possiblePairs()
-	possible, seeds, failed, moves, quorumLosses := len(missing), 0, 0, 0, 0
-	notRun := map[string]int{} // seeds, by provider
-	runPlans(t, s, plans, func(o outcome) bool {
-		if judge(t, o); !o.finished {
-			notRun[o.provider]++
-			return true
+	possible := len(missing)
+
+	began := time.Now()
+	var seeds, failed, moves, quorumLosses int
+	runPlans(t, plans, func(o outcome) {
+		judge(t, o)
+		if !o.finished {
+			return
 		}
-		seeds, moves, quorumLosses = seeds+1, moves+o.passed, quorumLosses+o.quorumLosses
 		if o.failure != "" {
 			failed++
+			t.Logf("rerun: %s", o.rerun(t.Name()))
 		}
+		seeds++
+		moves += o.passed
+		quorumLosses += o.quorumLosses
 		for _, p := range pairsOf(o.moves[:o.passed]) {
 			delete(missing, p)
 		}
-		return limit == 0 || time.Since(began) < limit
 	})
-	t.Logf("%d of %d seeds from %d on, %d failed, %d steps in %s", seeds, len(plans), first, failed, moves, time.Since(began).Round(time.Second))
+
+	t.Logf("%d seeds, %d failed, %d steps in %s", seeds, failed, moves, time.Since(began).Round(time.Second))
+	t.Logf("pairs of steps covered: %d of %d possible", possible-len(missing), possible)
+	if generated && sample.Duration() == 0 {
+		t.Log(m.describe(missing))
+	}
 	if quorumLosses > 0 && failed == 0 {
 		record.Figure(t, "lost-quorum", "The surviving member continued with its data after all %d losses of quorum in %d sequences of operations.", quorumLosses, seeds)
-	}
-	t.Logf("pairs of steps covered: %d of %d possible%s", possible-len(missing), possible, m.describe(missing))
-	for provider, n := range notRun {
-		t.Logf("NOT RUN: %d seeds, because the key provider %s is not available", n, provider)
-	}
-	if seeds == 0 {
-		t.Error("no seed has run")
 	}
 }
 

@@ -34,8 +34,11 @@ const (
 	plantVariable = "HOLDFAST_LAB_PLANT"     // selects the bug of a laboratory build
 )
 
+// lastRelease is the commit of the last release.
+const lastRelease = "22739537"
+
 // releasedCommit returns the commit from which the step "upgrade" starts.
-func releasedCommit() string { return cmp.Or(os.Getenv("LIFECYCLE_RELEASE"), "c21bc77") }
+func releasedCommit() string { return cmp.Or(os.Getenv("LIFECYCLE_RELEASE"), lastRelease) }
 
 // environment returns the shell commands that give a seed its time zone, locale, umask and limit on
 // open files. The lengths of the lists have no common divisor, so 30 seeds cover all combinations.
