@@ -36,6 +36,15 @@ var gatePlans = map[*mode][]fixedPlan{
 		{4, "replace-same-address wipe(done-twice) replace-live(former-servers-meet) remove-peer"},
 		{5, "resize peers-json-with-quorum force(replacements-first) replace-dead(lost-returns)"},
 	},
+	listedMode: {
+		{1, "bootstrap-under-faults"},
+		{2, "bootstrap-under-faults(disks-lost) faults(disks-lost) faults(disks-lost)"},
+		{3, "twin grow grow readmit scale-down scale-down lose-disk"},
+		{4, "bootstrap-late-host force-survivor force-survivor force-new-cluster"},
+		{5, "2: force-unneeded restore import adopt-list"},
+		{6, "bootstrap-founder-lost revoke-secret revoke-host"},
+		{7, "5: bootstrap-under-faults(disks-lost)"},
+	},
 }
 
 // shortPlans returns the plans of CI, which need no key provider.

@@ -35,6 +35,9 @@ type host struct {
 	initial string // etcd: the flags of its unit that describe the first cluster
 	agent   *agent // Consul: its configuration; nil in the other modes
 
+	entry      string // listed mode: its name in the member list
+	extraFlags string // listed mode: further flags of its unit
+
 	arguments string // of the newest process
 
 	mu     sync.Mutex

@@ -10,7 +10,7 @@ import (
 
 const longestRoute = 5 // from the start to any pair
 
-// mode is one of the three kinds of server, with what its operators do.
+// mode is a kind of deployment, with what its operators do.
 type mode struct {
 	name    string
 	steps   []*step
@@ -33,7 +33,7 @@ type mode struct {
 	halfway func(*world)            // tests the invariants that a half-done command could break
 }
 
-var modes = []*mode{serverMode, etcdMode, consulMode}
+var modes = []*mode{serverMode, etcdMode, consulMode, listedMode}
 
 // move is a step with its mishap, if it has one.
 type move struct {

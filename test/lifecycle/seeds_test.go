@@ -208,6 +208,8 @@ func TestEtcd(t *testing.T) { testMode(t, etcdMode) }
 
 func TestConsul(t *testing.T) { testMode(t, consulMode) }
 
+func TestListed(t *testing.T) { testMode(t, listedMode) }
+
 // selectPlans returns the plans that the environment asks for, and whether the planner makes them.
 func selectPlans(t *testing.T, m *mode) (plans iter.Seq[plan], generated bool) {
 	switch text := os.Getenv("LIFECYCLE_PLAN"); {

@@ -13,6 +13,8 @@ type situation struct {
 	acls     bool // its Consul servers have ACLs enabled
 	tls      bool // its Consul servers have migrated to TLS
 	provider bool // new hosts keep their KEK in a key provider
+	relayed  bool // its listed members reach each other through relays
+	staged   bool // its listed members have a staged root
 }
 
 // legacy reports whether the binary under test has yet to be installed.

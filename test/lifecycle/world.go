@@ -66,6 +66,8 @@ type world struct {
 	tls      bool // as in situation
 	rebuilt  int  // the last step that replaced the Consul cluster by a new cluster
 
+	site *site // never nil; only the listed mode uses it
+
 	quorumLosses int // for the reliability page
 }
 
@@ -75,6 +77,7 @@ func newWorld(t testkit.TB, s settings, p plan) *world {
 	return &world{
 		shell: shell{dir: testkit.TempDir(t), patience: s.patience, variables: variables, prelude: environment(p.seed) + prelude + p.mode.prelude},
 		mode:  p.mode, seed: p.seed, settings: s, random: rand.New(rand.NewPCG(p.seed, 1)), t: violating{t}, mishap: new(mishap),
+		site: new(site),
 	}
 }
 
@@ -136,7 +139,7 @@ func (w *world) situation() situation {
 		members: len(w.members), standbys: len(w.standbys), former: len(w.former.members),
 		schedule: w.backups.scheduled, backup: w.backups.manual != nil || w.snapshot != nil,
 		released: w.released(), etcd: w.admin().etcd, imported: w.imported, acls: w.acls, tls: w.tls,
-		provider: w.provider.inUse,
+		provider: w.provider.inUse, relayed: w.site.relays != nil, staged: w.site.staged,
 	}
 }
 
