@@ -46,10 +46,9 @@ type clientSide struct {
 
 // clientPart is one gate and the servers behind it.
 type clientPart struct {
-	gate  *authn.Gate
-	grpc  bool
-	local bool // the admin socket
-	web   *http.Server
+	gate *authn.Gate
+	grpc bool
+	web  *http.Server
 }
 
 // warnAfter converts etcd's 0, which means "log every call", to the equivalent etcdapi value.

@@ -193,18 +193,6 @@ func (n *Node) Status(ctx context.Context, who policy.Principal) (*admintypes.St
 	return n.Health.Status(ctx, who)
 }
 
-// Address returns the addresses that the member's client listeners are bound to.
-// Only the scorecard tests call it.
-func (n *Node) Address() []string {
-	var out []string
-	for _, p := range n.clients.parts {
-		if p.grpc && !p.local {
-			out = append(out, p.gate.Addr().String())
-		}
-	}
-	return out
-}
-
 // AdminKeys describes the unencrypted admin keys on the host of a member of `holdfast server`.
 func (n *Node) AdminKeys() []admintypes.StatusNeed { return n.host.KeyAdvice() }
 

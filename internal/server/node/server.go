@@ -162,7 +162,7 @@ func (n *Node) bindAdminSocket(ctx context.Context) error {
 		return err
 	}
 	f := n.clients
-	p := clientPart{gate: s.Gate, grpc: true, local: true, web: member.NewWebServer(adminapi.WithHost(n.host, f.web), authn.ClientSide, n.Config, n.Log)}
+	p := clientPart{gate: s.Gate, grpc: true, web: member.NewWebServer(adminapi.WithHost(n.host, f.web), authn.ClientSide, n.Config, n.Log)}
 	f.gates, f.webs, f.parts = append(f.gates, s.Gate), append(f.webs, p.web), append(f.parts, p)
 	n.host.Socket = s.Path
 	return nil
