@@ -18,11 +18,18 @@ func (d *Agent) WithConsul(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rest, ok := strings.CutPrefix(r.URL.EscapedPath(), admintypes.ConsulPrefix)
 		endpoint, _, _ := strings.Cut(rest, "/")
-		server := d.opened.Load()
-		if !ok || server == nil || !slices.Contains(clientPortEndpoints, endpoint) {
+		if !ok || !d.configured() || !slices.Contains(clientPortEndpoints, endpoint) {
 			next.ServeHTTP(w, r)
 			return
 		}
+
+		// A client would take a 404 to mean that discovery is disabled, and would not try again.
+		server := d.opened.Load()
+		if server == nil {
+			http.Error(w, "service discovery is starting or stopping on this member", http.StatusServiceUnavailable)
+			return
+		}
+
 		r = r.Clone(r.Context())
 		r.URL.Path, r.URL.RawPath = "/v1/"+strings.TrimPrefix(r.URL.Path, admintypes.ConsulPrefix), "/v1/"+rest
 		server.API().ServeHTTP(w, r)

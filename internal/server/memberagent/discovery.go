@@ -76,9 +76,11 @@ func (d *Agent) gossipAgent() *agent.Agent {
 }
 
 // Pending reports whether discovery is configured but not served yet.
-func (d *Agent) Pending() bool {
+func (d *Agent) Pending() bool { return d.configured() && d.opened.Load() == nil }
+
+func (d *Agent) configured() bool {
 	l := d.Config.Listen
-	return (len(l.Consul) > 0 || l.DNS != "" || l.Gossip != "") && d.opened.Load() == nil
+	return len(l.Consul) > 0 || l.DNS != "" || l.Gossip != ""
 }
 
 // ServeAgents serves RPCs from Consul client agents. Callers need a certificate with the agent
