@@ -220,6 +220,8 @@ paths:
     get:
       description: 'Listeners: server (`status`), etcd (any user), Consul (`operator:read`).'
       operationId: ListBackups
+      parameters:
+        - {name: quick, in: query, schema: {type: boolean}, description: 'Quick trusts the names and sizes of the incremental backups within a range, instead of opening them.'}
       responses:
         "200":
           content: {application/json: {schema: {$ref: '#/components/schemas/backup.Listing'}}}
@@ -3077,6 +3079,13 @@ components:
       properties:
         destination: {$ref: '#/components/schemas/pki.Addition'}
         recipients: {type: object, additionalProperties: {$ref: '#/components/schemas/pki.Addition'}}
+    backup.Blocker:
+      type: object
+      required: [file, reason]
+      properties:
+        before: {type: string, format: date-time, description: Before is set if only the times before it are blocked.}
+        file: {type: string}
+        reason: {type: string}
     backup.BucketReport:
       type: object
       required: [conditionalWrites, overwrite, versioning, abortUploads]
@@ -3146,6 +3155,7 @@ components:
       type: object
       required: [id, files, bytes, ranges, gaps]
       properties:
+        blockedBy: {$ref: '#/components/schemas/backup.Blocker'}
         bytes: {type: integer, format: int64}
         competing: {type: boolean, description: 'Competing means that copies or relatives of the cluster ran side by side, and no admin has chosen one.'}
         files: {type: integer, format: int64}
@@ -3162,6 +3172,7 @@ components:
         current: {type: string, description: 'ID of the cluster that served the request, if any.'}
         destination: {type: string}
         manual: {type: array, nullable: true, description: manual backups., items: {$ref: '#/components/schemas/backup.ListedFile'}}
+        unopened: {type: string, format: date-time, description: Unopened is set if there were too many incremental backups to open them all. Those up to this time are known only by their names and sizes.}
         unusable: {type: array, nullable: true, items: {$ref: '#/components/schemas/backup.UnusableFile'}}
     backup.PendingCode:
       type: object

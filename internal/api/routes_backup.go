@@ -14,7 +14,7 @@ var (
 		"Returns the backup schedule and its progress.")
 	CheckBackups = get[None, backuptypes.Checked]("CheckBackups", "backup/check", members, need(policy.StatusRead),
 		"Compares the progress of the schedule with the files at the backup destination.", slow)
-	ListBackups = get[None, backuptypes.Listing]("ListBackups", "backup/list", members, need(policy.StatusRead),
+	ListBackups = get[backuptypes.ListQuery, backuptypes.Listing]("ListBackups", "backup/list", members, need(policy.StatusRead),
 		"Lists what can be restored from the backup destination.", slow)
 	SetSchedule = post[backuptypes.ScheduleRequest, backuptypes.Status]("SetSchedule", "backup/schedule", members, manageBackups,
 		"Replaces or removes the backup schedule.")

@@ -279,7 +279,7 @@ func TestArchivedBackupsAreReportedAndExpire(t *testing.T) {
 		t.Errorf("got %+v, want files archived until %v", l.Progress(), newest.Time)
 	}
 	l.s3.Archive(keys[15], true)
-	listing, err := l.List(t.Context(), l.o.System)
+	listing, err := l.List(t.Context(), l.o.System, backuptypes.ListQuery{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -255,7 +255,7 @@ func TestNewKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.writeCovered()
-	listing, err := l.List(t.Context(), l.o.System)
+	listing, err := l.List(t.Context(), l.o.System, backuptypes.ListQuery{})
 	if err != nil {
 		t.Fatal(err)
 	}

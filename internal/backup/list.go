@@ -20,16 +20,21 @@ var (
 
 // List returns what can be restored from the destination of the schedule, as this member sees it
 // now.
-func (s *Service) List(ctx context.Context, who policy.Principal) (*backuptypes.Listing, error) {
+func (s *Service) List(ctx context.Context, who policy.Principal, q backuptypes.ListQuery) (*backuptypes.Listing, error) {
 	if err := s.o.Core.Permit(who, policy.StatusRead); err != nil {
 		return nil, err
 	}
 	var l *backuptypes.Listing
 	err := s.readDestination(ctx, func(schedule *Schedule, store blobstore.Store) error {
-		newest, err := s.newestFull(ctx)
-		if err == nil {
-			l, err = backupplan.List(ctx, store, schedule.To, s.o.Now(), newest)
+		began := s.o.Now()
+		plan, err := s.readPlan(ctx, store, "")
+		if err == nil && !q.Quick {
+			err = plan.OpenIncremental(ctx, store)
 		}
+		if err != nil {
+			return err
+		}
+		l, err = plan.List(ctx, store, schedule.To, began)
 		return err
 	})
 	if err != nil {
@@ -100,8 +105,12 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*backuptypes
 	if s.o.Now().Sub(p.Covered) > time.Duration(status.Schedule.Log)*time.Second+lateAfter {
 		add("the writes since %s have not been backed up", p.Covered.Format(time.RFC3339))
 	}
-	err = s.readDestination(ctx, func(_ *Schedule, store blobstore.Store) error {
+	err = s.readDestination(ctx, func(schedule *Schedule, store blobstore.Store) error {
 		plan, err := s.readPlan(ctx, store, backupfile.NamePrefix(base.Cluster, base.Index))
+		// Monitoring repeats this check, and a bucket charges for each request.
+		if err == nil && !blobstore.IsURL(schedule.To) {
+			err = plan.OpenIncremental(ctx, store)
+		}
 		if err != nil || unbroken(plan.Cluster(base.Cluster), base, p.Index) {
 			return err
 		}

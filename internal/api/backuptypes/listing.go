@@ -42,6 +42,12 @@ type Gap struct {
 	UntilIndex uint64    `json:"untilIndex"`
 }
 
+// ListQuery selects how thoroughly a destination is listed.
+type ListQuery struct {
+	// Quick trusts the names and sizes of the incremental backups within a range, instead of opening them.
+	Quick bool `query:"quick"`
+}
+
 // Listing is the view of a plan that `holdfast backup list` prints.
 type Listing struct {
 	Destination string          `json:"destination"`
@@ -50,6 +56,9 @@ type Listing struct {
 	Clusters    []ListedCluster `json:"clusters"`          // oldest first
 	Manual      []ListedFile    `json:"manual"`            // manual backups
 	Unusable    []UnusableFile  `json:"unusable"`
+	// Unopened is set if there were too many incremental backups to open them all. Those up to this
+	// time are known only by their names and sizes.
+	Unopened time.Time `json:"unopened,omitzero"`
 }
 
 // ListedCluster is the listing of a Cluster.
@@ -72,6 +81,22 @@ type ListedHistory struct {
 	Hosts []string `json:"hosts,omitempty"`
 	// Competing means that copies or relatives of the cluster ran side by side, and no admin has chosen one.
 	Competing bool `json:"competing,omitempty"`
+	// BlockedBy is set if a restore of the ranges is refused, although their own files are usable.
+	BlockedBy *Blocker `json:"blockedBy,omitempty"`
+}
+
+// Blocker is a later backup that the destination lists but does not deliver. A restore refuses to
+// undo the revocations that it may contain.
+type Blocker struct {
+	File   string `json:"file"`
+	Reason string `json:"reason"`
+	// Before is set if only the times before it are blocked.
+	Before time.Time `json:"before,omitzero"`
+}
+
+// Blocks reports whether a restore of the time t is refused. b may be nil.
+func (b *Blocker) Blocks(t time.Time) bool {
+	return b != nil && (b.Before.IsZero() || t.Before(b.Before))
 }
 
 // HistorySummary describes a history for an admin who must choose among several.
@@ -146,12 +171,15 @@ type UnusableFile struct {
 	Reason string `json:"reason"`
 }
 
-// Period is a Span as a Listing describes it: each time from From to Until can be restored.
+// Period is a Span as a Listing describes it: each time from From to Until can be restored, unless
+// BlockedBy blocks it.
 type Period struct {
 	Cluster     string
 	History     History
 	From, Until time.Time
 	Ranges      []Range // oldest first; never empty
+	BlockedBy   *Blocker
+	Competing   bool
 }
 
 // Periods returns the periods of all clusters and histories, in the order of the listing. Ranges
@@ -161,7 +189,7 @@ func (l *Listing) Periods() (periods []Period) {
 		for _, h := range c.Histories {
 			for i, r := range h.Ranges {
 				if i == 0 || slices.ContainsFunc(h.Gaps, func(g Gap) bool { return g.UntilIndex == r.FromIndex }) {
-					periods = append(periods, Period{Cluster: c.ID, History: h.ID, From: r.From})
+					periods = append(periods, Period{Cluster: c.ID, History: h.ID, From: r.From, BlockedBy: h.BlockedBy, Competing: h.Competing})
 				}
 				p := &periods[len(periods)-1]
 				p.Until, p.Ranges = r.Until, append(p.Ranges, r)

@@ -14,19 +14,31 @@ import (
 )
 
 // List describes everything that can be restored from a destination. now is the time just before
-// the call. For written, see Read.
-func List(ctx context.Context, store blobstore.Store, destination string, now time.Time, written ...blobstore.Object) (*backuptypes.Listing, error) {
-	p, err := Read(ctx, store, "", written...)
+// the call.
+func List(ctx context.Context, store blobstore.Store, destination string, now time.Time) (*backuptypes.Listing, error) {
+	p, err := Read(ctx, store, "")
 	if err != nil {
 		return nil, err
 	}
+	if err := p.OpenIncremental(ctx, store); err != nil {
+		return nil, err
+	}
+	return p.List(ctx, store, destination, now)
+}
+
+// List is like the function List, for a plan of the whole destination that the caller has read.
+func (p *Plan) List(ctx context.Context, store blobstore.Store, destination string, now time.Time) (*backuptypes.Listing, error) {
 	manual, unusable, err := p.Manual(ctx, store)
 	if err != nil {
 		return nil, err
 	}
 
-	withManual := Relate(p, manual) // A restore also follows clusters that have only manual backups.
-	l := &backuptypes.Listing{Destination: destination, Checked: now.UTC(), Clusters: []backuptypes.ListedCluster{}, Unusable: []backuptypes.UnusableFile{}}
+	allManual := JoinManual(manual, unusable)
+	withManual := Relate(p, allManual) // A restore also follows clusters that have only manual backups.
+	l := &backuptypes.Listing{
+		Destination: destination, Checked: now.UTC(), Unopened: p.Unopened,
+		Clusters: []backuptypes.ListedCluster{}, Unusable: []backuptypes.UnusableFile{},
+	}
 	for _, c := range Relate(p, nil) {
 		listed := backuptypes.ListedCluster{ID: fmt.Sprintf("%016x", c.ID)}
 		if by := c.ReplacedBy(); by != nil {
@@ -40,6 +52,7 @@ func List(ctx context.Context, store blobstore.Store, destination string, now ti
 		for _, h := range c.Files.Histories {
 			history := listHistory(l, h)
 			history.Competing = c.Competes(h)
+			history.BlockedBy = withManual.blocker(withManual.Of(c.ID), h, allManual)
 			listed.Histories = append(listed.Histories, history)
 		}
 		l.Clusters = append(l.Clusters, listed)
@@ -121,6 +134,13 @@ type ManualFile struct {
 // backup. Any other file may be unrelated, so it must not prevent a restore or a bootstrap.
 func (f ManualFile) LooksLikeBackup() bool {
 	return strings.HasSuffix(f.Name, ".backup") || f.Bytes > 0 && errors.Is(f.Problem, backupfile.ErrCorrupt)
+}
+
+// JoinManual returns both results of Plan.Manual as one list, oldest first.
+func JoinManual(manual, unusable []ManualFile) []ManualFile {
+	all := slices.Concat(manual, unusable)
+	slices.SortStableFunc(all, func(a, b ManualFile) int { return a.Header.Time.Compare(b.Header.Time) })
+	return all
 }
 
 // Manual reads the headers of the files that were not written by a schedule, and returns the full

@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -30,6 +31,7 @@ type Plan struct {
 	Clusters []*Cluster         // sorted by the time of their newest file, oldest first
 	Notes    []backupfile.Note  // sorted by name
 	Others   []blobstore.Object // files not written by a schedule
+	Unopened time.Time          // of the newest file that OpenIncremental has left out, or zero
 }
 
 // Cluster is the set of files that one cluster has written.
@@ -76,13 +78,21 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 	if err != nil {
 		return nil, err
 	}
+	read, err := p.readHeaders(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	return p, inaccessible(read)
+}
+
+// readHeaders reads the headers that the plan lacks, and returns the files that it has tried.
+func (p *Plan) readHeaders(ctx context.Context, store blobstore.Store) (read []*File, err error) {
 	// If the last file of a span turns out to be unusable, the span ends earlier. Each round looks
 	// twice as far back.
-	var read []*File
 	for depth := 1; ; depth *= 2 {
 		files := p.withoutHeader(depth)
 		if len(files) == 0 {
-			return p, inaccessible(read)
+			return read, nil
 		}
 		if err := parallel(files, func(f *File) error { return f.readHeader(ctx, store) }); err != nil {
 			return nil, err

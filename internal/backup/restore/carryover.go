@@ -16,7 +16,8 @@ import (
 
 // readLater passes all data after the restore point to l.Carryover: the rest of the restored history
 // after the given position, the histories that follow it, and each cluster's newest manual backup if it
-// is later than those. Periods that cannot be read are added to l.Unreadable.
+// is later than those. Periods that cannot be read are added to l.Unreadable. A listing predicts
+// which of them prevent the restore, so a change here may need one in package backupplan.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position) error {
 	l.Carryover.reached(after)
 	keys := s.o.Keys
@@ -26,7 +27,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 		if c != s.cluster {
 			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which is related to this cluster, but only to carry over keys and revocations", c.ID))
 		}
-		for _, h := range s.laterHistories(c) {
+		for _, h := range s.cluster.LaterHistories(s.history, c) {
 			w := laterWalk{s: s, l: l, keys: keys, cluster: c.ID, at: after.Index, first: len(l.Unreadable)}
 			if h != s.history {
 				l.Carryover.nextHistory()
@@ -51,18 +52,6 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 	}
 	s.reportUnread(l)
 	return nil
-}
-
-// laterHistories returns the histories of c that may contain changes after the restore point. The
-// histories that compete with the restored history were written by another copy of its cluster.
-func (s *Source) laterHistories(c *backupplan.Relative) []*backupplan.History {
-	if c.Files == nil {
-		return nil
-	}
-	all, contested := c.Files.Histories, s.cluster.Files.Contested(s.history)
-	return slices.DeleteFunc(slices.Clone(all[max(0, slices.Index(all, s.history)):]), func(h *backupplan.History) bool {
-		return h != s.history && slices.Contains(contested, h)
-	})
 }
 
 // reportUnread names the clusters that may have revocations, but of which no file was read. The
@@ -170,6 +159,7 @@ type laterWalk struct {
 	fresh      bool               // no file of this history has been read yet
 	incomplete bool               // entries were skipped since the last full backup that was read
 	cause      error              // why the files after at are unreadable
+	unread     []*backupplan.File // the unreadable files after at
 }
 
 func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
@@ -228,6 +218,16 @@ func (w *laterWalk) add(in increment) error {
 
 func (w *laterWalk) reached(i backupfile.Info) {
 	w.at, w.fresh, w.cause = max(w.at, i.Index), false, nil
+
+	// A full backup is read after the incremental backups that failed, and may precede some of them.
+	unread := w.unread
+	w.unread = nil
+	for _, f := range unread {
+		if f.Index > w.at {
+			w.failed(f)
+		}
+	}
+
 	w.l.record(i)
 	if i.Index == w.at {
 		w.l.Carryover.reached(positionOf(i))
@@ -282,6 +282,7 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 
 // failed records why f is unreadable.
 func (w *laterWalk) failed(f *backupplan.File) {
+	w.unread = append(w.unread, f)
 	if w.cause == nil {
 		w.cause = fileError(f, "")
 	} else {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -113,8 +112,7 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Source{o: o, store: store, manual: slices.Concat(usable, unusable)}
-	slices.SortStableFunc(s.manual, func(a, b backupplan.ManualFile) int { return a.Header.Time.Compare(b.Header.Time) })
+	s := &Source{o: o, store: store, manual: backupplan.JoinManual(usable, unusable)}
 	s.lineage = backupplan.Relate(plan, s.manual)
 	if s.cluster, s.history, err = s.lineage.Select(o.target(), o.Now()); err != nil {
 		return nil, err

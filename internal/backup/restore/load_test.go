@@ -264,6 +264,11 @@ func TestWithheldLaterFileIsReported(t *testing.T) {
 			check(s.t, os.Remove(b.file))
 			return full
 		},
+		"after a full backup that covers a gap": func(s *scheduled) string {
+			b, _, c, _ := s.write("b"), s.nextDay(), s.write("c"), s.write("d")
+			check(s.t, os.Remove(b.file))
+			return c.file
+		},
 		"manual backup": func(s *scheduled) string {
 			file, later := filepath.Join(s.dir, "manual.backup"), s.now().Add(time.Hour)
 			check(s.t, os.WriteFile(file, []byte("unread"), 0o600))

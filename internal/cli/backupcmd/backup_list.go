@@ -42,7 +42,7 @@ all files of a range exist. To verify the contents of the files, use
 			l := new(backuptypes.Listing)
 			var err error
 			if len(args) == 0 {
-				*l, err = api.ListBackups.UpTo(maxListing).Call(cmd.Context(), &t, api.None{})
+				*l, err = api.ListBackups.UpTo(maxListing).Call(cmd.Context(), &t, backuptypes.ListQuery{})
 			} else {
 				l, err = listBackups(cmd.Context(), args[0])
 			}
@@ -136,6 +136,9 @@ func printListing(out io.Writer, l *backuptypes.Listing) error {
 	for _, f := range l.Unusable {
 		w.Printf("  %s: %s\n", f.File, f.Reason)
 	}
+	if !l.Unopened.IsZero() {
+		w.Printf("\nThe incremental backups until %s were not opened, because there are too many.", backupplan.Moment(l.Unopened))
+	}
 	w.Printf("\nThe contents of the files were not read. To check them: holdfast backup verify FROM\n")
 	if competing {
 		w.Printf("Competing histories were written by clusters that ran at the same time. See docs/cluster/copies.md.\n")
@@ -155,7 +158,17 @@ func printHistory(w *cmdutil.Table, h backuptypes.ListedHistory) {
 	}
 	for _, r := range h.Ranges {
 		printGaps(r.FromIndex)
-		w.Printf("    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), describeKeys(r.Code, r.Recipients))
+		from, until := backupplan.Moment(r.From), backupplan.Moment(r.Until)
+		switch b := h.BlockedBy; {
+		case !b.Blocks(r.From):
+			w.Printf("    restorable from %s until %s\n", from, until)
+		case b.Blocks(r.Until):
+			w.Printf("    BLOCKED from %s until %s: a restore needs the later backup %s\n", from, until, b.File)
+		default:
+			w.Printf("    BLOCKED from %s until %s: a restore needs the later backup %s\n", from, backupplan.Moment(b.Before), b.File)
+			w.Printf("    restorable from %s until %s\n", backupplan.Moment(b.Before), until)
+		}
+		w.Printf("      encrypted for %s\n", describeKeys(r.Code, r.Recipients))
 		for _, f := range r.Full {
 			w.Printf("      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, describeSize(f))
 		}

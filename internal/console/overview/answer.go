@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/backuptypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -15,7 +16,8 @@ type answer struct {
 	Checked    time.Time
 	Ways       []way // empty if the time cannot be restored; the first is preferred
 
-	Reason        string    // why it cannot: future, none, early, late or gap
+	Reason        string // why it cannot: blocked, future, pending, none, early, late or gap
+	BlockedBy     *backuptypes.Blocker
 	Before, After time.Time // the nearest times that can be restored; zero if there is none
 }
 
@@ -26,6 +28,7 @@ type way struct {
 	Idle     bool     // the time is after Until, but the cluster has written nothing in between
 	Codes    []string // IDs of the recovery codes that the commands need
 	Identity bool     // some of the backups have no recovery code
+	Unopened bool     // the listing has not opened all incremental backups that the restore reads
 
 	Command, Drill string
 }
@@ -40,7 +43,11 @@ func (s *section) answer(r *web.Request) (web.View, error) {
 		return web.View{}, err
 	}
 	return slowView(c, "The answer", func(l *listing) web.View {
-		return web.View{Template: "answer", Data: l.answer(at.In(r.Location), time.Now()), Refresh: backupsEvery}
+		a := l.answer(at.In(r.Location), time.Now())
+		if a.Reason == "pending" {
+			return web.View{Template: "answer", Data: a, Refresh: statusEvery}
+		}
+		return web.View{Template: "answer", Data: a, Refresh: backupsEvery}
 	}), nil
 }
 
@@ -53,26 +60,33 @@ func (l *listing) answer(at, now time.Time) answer {
 	for _, p := range l.periods {
 		switch {
 		case at.After(p.End):
-			if p.End.After(a.Before) {
+			if p.End.After(a.Before) && !p.BlockedBy.Blocks(p.Until) {
 				a.Before = p.End
 			}
 		case at.Before(p.From):
-			if a.After.IsZero() || p.From.Before(a.After) {
+			nearer := a.After.IsZero() || p.From.Before(a.After)
+			if nearer && !p.BlockedBy.Blocks(p.From) {
 				a.After = p.From
 			}
+		case p.BlockedBy.Blocks(at):
+			a.BlockedBy = p.BlockedBy
 		default:
 			a.Ways = append(a.Ways, l.way(p, at))
 		}
 	}
 	switch {
 	case len(a.Ways) > 0:
+	case a.BlockedBy != nil:
+		a.Reason = "blocked"
 	case at.After(now):
 		a.Reason = "future"
+	case awaits(&l.status, at):
+		a.Reason = "pending"
 	case len(l.periods) == 0:
 		a.Reason = "none"
-	case a.Before.IsZero():
+	case !slices.ContainsFunc(l.periods, func(p period) bool { return at.After(p.End) }):
 		a.Reason = "early"
-	case a.After.IsZero():
+	case !slices.ContainsFunc(l.periods, func(p period) bool { return at.Before(p.From) }):
 		a.Reason = "late"
 	default:
 		a.Reason = "gap"
@@ -87,11 +101,13 @@ func (l *listing) way(p period, at time.Time) way {
 	if w.Idle {
 		at = p.Until
 	}
+	w.Unopened = !l.Unopened.IsZero() && !l.Unopened.Before(p.base(at))
+
 	words := []string{"holdfast", "restore", l.source, "--at", at.Format(time.RFC3339Nano)}
 	if len(l.Clusters) > 1 {
 		words = append(words, "--cluster", p.Cluster)
 	}
-	if len(l.Cluster(p.Cluster).Histories) > 1 {
+	if len(l.Cluster(p.Cluster).Histories) > 1 || p.Competing {
 		words = append(words, "--history", p.History.String())
 	}
 
@@ -110,6 +126,19 @@ func (l *listing) way(p period, at time.Time) way {
 	w.Command = shell.Join(slices.Concat(words, []string{"--data-dir", "restored.data"})...)
 	w.Drill = shell.Join(slices.Concat(words, []string{"--drill", "--data-dir", "drill.data"})...)
 	return w
+}
+
+// base returns the time of the full backup from which a restore of the time at starts.
+func (p period) base(at time.Time) time.Time {
+	base := p.From
+	for _, r := range p.Ranges {
+		for _, f := range r.Full {
+			if !f.Time.After(at) {
+				base = f.Time
+			}
+		}
+	}
+	return base
 }
 
 // codeFile returns a portable file name for a recovery code. The ID comes from the destination, so it

@@ -47,11 +47,11 @@ func TestAnswer(t *testing.T) {
 		{name: "without a leader", at: 45, reason: "late", before: 40},
 		{name: "the newest file is missing", progress: progress(1, 41), at: 45, reason: "late", before: 40},
 		{name: "the leader writes another history", progress: progress(2, 40), at: 45, reason: "late", before: 40},
-		{name: "after the leader's last check", progress: progress(1, 40), at: 51, reason: "late", before: 50},
+		{name: "after the leader's last check", progress: progress(1, 40), at: 51, reason: "pending", before: 50},
 		{name: "idle", progress: progress(1, 40), at: 45, commands: []string{command("40", "new")}},
 		{name: "two clusters", at: 11, commands: []string{command("11", "new"), command("11", "old --history 00000000000002")}},
 	} {
-		a := newListing(plan, backuptypes.Status{Progress: c.progress}).answer(minute(c.at), minute(60))
+		a := newListing(plan, backuptypes.Status{Schedule: &backuptypes.ScheduleView{}, Progress: c.progress}).answer(minute(c.at), minute(60))
 		var commands []string
 		for _, w := range a.Ways {
 			commands = append(commands, w.Command)
@@ -74,6 +74,31 @@ func TestCommandNamesTheStoredEndpoint(t *testing.T) {
 	const want = "holdfast restore 's3://b/p?endpoint=https://s3.example' --at 2026-01-01T00:03:00Z --data-dir restored.data"
 	if got := newListing(plan, status).answer(minute(3), minute(60)).Ways[0].Command; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestCommandChoosesACompetingHistory(t *testing.T) {
+	t.Parallel()
+	plan := &backuptypes.Listing{Destination: "/b", Current: "c", Clusters: []backuptypes.ListedCluster{
+		{ID: "c", Histories: []backuptypes.ListedHistory{{ID: 1, Competing: true, Ranges: []backuptypes.Range{listedRange(2, 4)}}}},
+	}}
+	got := newListing(plan, backuptypes.Status{}).answer(minute(3), minute(60)).Ways[0].Command
+	if !strings.Contains(got, "--history 00000000000001") {
+		t.Errorf("got %s, want the history, without which the command refuses", got)
+	}
+}
+
+func TestAnswerAdmitsUnopenedFiles(t *testing.T) {
+	t.Parallel()
+	r := listedRange(0, 30)
+	r.Full = []backuptypes.ListedFile{{Time: minute(0)}, {Time: minute(20)}}
+	plan := &backuptypes.Listing{Current: "c", Unopened: minute(10), Clusters: []backuptypes.ListedCluster{
+		{ID: "c", Histories: []backuptypes.ListedHistory{{ID: 1, Ranges: []backuptypes.Range{r}}}},
+	}}
+	for at, want := range map[uint64]bool{5: true, 15: true, 25: false} {
+		if got := newListing(plan, backuptypes.Status{}).answer(minute(at), minute(60)).Ways[0].Unopened; got != want {
+			t.Errorf("minute %d: the restore reads unopened files: got %t, want %t", at, got, want)
+		}
 	}
 }
 

@@ -94,13 +94,13 @@ func every(seconds int64) string { return "Every " + strings.TrimPrefix(interval
 // timelinePart is the data of the template "timeline-part".
 type timelinePart struct {
 	*listing
-	Drawing      *timeline
-	Rows         []row
-	Sources      bool // the rows belong to several clusters or histories
-	Total        int
-	First, Next  string
-	Full, Manual excerpt[backuptypes.ListedFile]
-	Unusable     excerpt[backuptypes.UnusableFile]
+	Drawing               *timeline
+	Rows                  []row
+	Sources               bool // the rows belong to several clusters or histories
+	Total                 int
+	First, Previous, Next string
+	Full, Manual          excerpt[backuptypes.ListedFile]
+	Unusable              excerpt[backuptypes.UnusableFile]
 }
 
 // excerpt is the beginning of a list of files.
@@ -120,7 +120,7 @@ func newestFiles(list []backuptypes.ListedFile) excerpt[backuptypes.ListedFile] 
 
 func (s *section) timeline(r *web.Request) (web.View, error) {
 	asked, _ := time.Parse(time.RFC3339, r.FormValue("at")) // without a valid time, there is no marker
-	c, err := s.currentListing(r, time.Time{})
+	c, err := s.currentListing(r, asked)
 	if err != nil {
 		return web.View{}, err
 	}
@@ -142,6 +142,7 @@ func (s *section) timeline(r *web.Request) (web.View, error) {
 		part.Rows = rows[skip:min(skip+rowsPerPage, len(rows))]
 		if skip > 0 {
 			part.First = web.URL("backups", "at", r.FormValue("at"))
+			part.Previous = web.URL("backups", "at", r.FormValue("at"), "skip", strconv.Itoa(max(skip-rowsPerPage, 0)))
 		}
 		if next := skip + rowsPerPage; next < len(rows) {
 			part.Next = web.URL("backups", "at", r.FormValue("at"), "skip", strconv.Itoa(next))
@@ -163,6 +164,7 @@ type summaryPart struct {
 	Drawing     *timeline
 	From, Until time.Time // zero if nothing can be restored
 	Gaps        int
+	BlockedBy   string // a file that prevents the restore of some times
 	Listed      time.Time
 }
 
@@ -180,6 +182,8 @@ func (s *section) backupSummary(r *web.Request) (web.View, error) {
 			case r.Cluster != l.Current:
 			case r.Gap:
 				part.Gaps++
+			case r.BlockedBy != "":
+				part.BlockedBy = r.BlockedBy
 			default:
 				if part.From = r.From; r.Until.After(part.Until) { // the oldest row is the last
 					part.Until = r.Until

@@ -68,8 +68,14 @@ const slowWait = 5 * time.Second
 
 // currentListing returns a listing that is as recent as its cost allows, and that is not older than
 // the latest change in the state of the backups. If the time needed has passed, the listing is not
-// older than that time either. It returns nil if the member is still listing.
+// older than that time either. needed is zero if the user has not asked about a time. It returns nil
+// if the member is still listing.
 func (s *section) currentListing(r *web.Request, needed time.Time) (*call[*listing], error) {
+	cache, query := &s.opened, backuptypes.ListQuery{}
+	if needed.IsZero() {
+		cache, query.Quick = &s.listing, true
+	}
+
 	status, err := backupStatus(r)
 	if err != nil {
 		return nil, err
@@ -79,15 +85,18 @@ func (s *section) currentListing(r *web.Request, needed time.Time) (*call[*listi
 		if c.err == nil && (!sameState(&c.value.status, &status) || c.value.checked != checked) {
 			return false
 		}
+		if c.err == nil && awaits(&c.value.status, needed) && !awaits(&status, needed) {
+			return false
+		}
 		return needed.Before(c.began) || needed.After(time.Now())
 	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), slowWait)
 	defer cancel()
 	reuse := func(c *call[*listing]) bool { return c.resting(listingRest) && current(c) }
-	c, _ := s.listing.get(ctx, reuse, func(ctx context.Context) (*listing, error) {
+	c, _ := cache.get(ctx, reuse, func(ctx context.Context) (*listing, error) {
 		// The status was read first, so the listing contains all files that its progress refers to.
-		files, err := api.ListBackups.Call(ctx, r.Cluster, api.None{})
+		files, err := api.ListBackups.Call(ctx, r.Cluster, query)
 		if err != nil {
 			return nil, err
 		}
@@ -99,6 +108,11 @@ func (s *section) currentListing(r *web.Request, needed time.Time) (*call[*listi
 		return nil, nil
 	}
 	return c, nil
+}
+
+// awaits reports whether the schedule works, but has not reached the time t yet.
+func awaits(status *backuptypes.Status, t time.Time) bool {
+	return len(status.KnownProblems()) == 0 && t.After(status.Progress.Covered)
 }
 
 const (

@@ -26,6 +26,7 @@ type section struct {
 	status  shared[*admintypes.Status]
 	sample  shared[sample]
 	listing shared[*listing]
+	opened  shared[*listing] // for a question about a time, which justifies opening the incremental backups
 	check   shared[*backuptypes.Checked]
 	history history
 

@@ -97,9 +97,11 @@ func (t *timeline) draw(line *lane, r row, zone *time.Location) {
 	what := "Restorable"
 	if r.Gap {
 		what, t.HasGap = "Gap", true
+	} else if r.BlockedBy != "" {
+		what, t.HasGap = "Blocked", true
 	}
 	line.Bars = append(line.Bars, bar{
-		Gap: r.Gap, X: percent(min(t.position(r.From), 100-width)), Width: percent(width),
+		Gap: r.Gap || r.BlockedBy != "", X: percent(min(t.position(r.From), 100-width)), Width: percent(width),
 		Title: fmt.Sprintf("%s from %s until %s", what, r.From.In(zone).Format(time.DateTime), r.Until.In(zone).Format(time.DateTime)),
 	})
 	previous := -minDistance
@@ -159,6 +161,7 @@ func (t *timeline) addTicks(zone *time.Location) {
 type row struct {
 	Cluster, History string
 	Gap              bool
+	BlockedBy        string // the later file without which the period cannot be restored
 	From, Until      time.Time
 	Full             []backuptypes.ListedFile
 	Incremental      int
@@ -172,6 +175,9 @@ func (r row) Length() time.Duration { return r.Until.Sub(r.From).Round(time.Seco
 func (l *listing) rows() (rows []row) {
 	for _, p := range l.periods {
 		r := row{Cluster: p.Cluster, History: p.History.String(), From: p.From, Until: p.End}
+		if p.BlockedBy.Blocks(p.From) {
+			r.BlockedBy = p.BlockedBy.File
+		}
 		for _, part := range p.Ranges {
 			r.Full, r.Incremental = append(r.Full, part.Full...), r.Incremental+part.Incremental
 			if part.Code != "" && !slices.Contains(r.Codes, part.Code) {

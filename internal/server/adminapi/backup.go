@@ -28,8 +28,8 @@ func serveBackups(m *mux) {
 	serve(m, api.CheckBackups, func(c *call, _ api.None) (backuptypes.Checked, error) {
 		return deref(c.Backups.Check(c.ctx, c.who))
 	})
-	serve(m, api.ListBackups, func(c *call, _ api.None) (backuptypes.Listing, error) {
-		return deref(c.Backups.List(c.ctx, c.who))
+	serve(m, api.ListBackups, func(c *call, q backuptypes.ListQuery) (backuptypes.Listing, error) {
+		return deref(c.Backups.List(c.ctx, c.who, q))
 	})
 	serve(m, api.SetSchedule, func(c *call, b backuptypes.ScheduleRequest) (backuptypes.Status, error) {
 		b.OverSocket = overSocket(c.ctx)
