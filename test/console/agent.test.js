@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 
 import { openAgent, openUI, shutDown } from "./browser.js";
 import { send, startAgent } from "./clusters.js";
-import { Process, until } from "./processes.js";
+import { Process, paste, until } from "./processes.js";
 
 /** @import { Host } from "./clusters.js" */
 
@@ -115,6 +115,18 @@ test("the pages of holdfast server are absent", async () => {
     assert.match((await load(server, `/ui/${path}`, { token: root })).text, /no page at this address/, path);
   }
   for (const method of ["GET", "POST"]) assert.match((await load(server, "/ui/locks/lease/revoke?id=1", { token: root, method })).text, /"state":"unsupported"/);
+});
+
+test("Space used names a command that measures the folder", async () => {
+  for (const key of ["large/key", "small"]) await server.consul("PUT", `kv/measured/${key}`, "value", root);
+  const tab = await openAgent(server);
+  await tab.logIn(root);
+  await tab.go("kv?prefix=measured/");
+  await tab.click("Space used");
+  await tab.check();
+  const command = (await tab.main.locator(".command code").innerText()).replace("http://SERVER:8500", server.consulURL);
+  assert.match(await paste(server, command, { CONSUL_HTTP_TOKEN: root }), /measured\/large\//);
+  await tab.close();
 });
 
 test("a draft survives a change of the token", async () => {

@@ -128,6 +128,11 @@ test("the quota's link leads to the prefix whose history fills the store", async
   await host.holdfast("quota", "set", "/busy/", "200KiB");
   await tab.go("usage/prefixes");
   assert.match(await tab.text(), /Quotas of prefixes.*\/busy\/ etcd keys .* 200.0 KiB (4|5)\d%/);
+  const barColor = () => tab.main.locator("#quotas tr", { hasText: "/busy/" }).locator("progress").evaluate((bar) => getComputedStyle(bar).color);
+  const withinQuota = await barColor();
+  await host.holdfast("quota", "set", "/busy/", "50KiB");
+  await tab.go("usage/prefixes");
+  assert.notEqual(await barColor(), withinQuota);
   await tab.check();
 });
 

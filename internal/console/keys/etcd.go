@@ -193,9 +193,17 @@ func (e etcdStore) changes(ctx context.Context, prefix, cursor string) (f feed, 
 			f.at = now.Header.Revision
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, web.MaxWait)
+
+		watching, cancel := context.WithTimeout(ctx, web.MaxWait)
 		defer cancel()
-		return f.await(ctx, c, c.Watch(ctx, start, clientv3.WithRange(end), clientv3.WithRev(f.at+1)), now.Header.Revision)
+		watch := c.Watch(watching, start, clientv3.WithRange(end), clientv3.WithRev(f.at+1))
+		if err := f.await(watching, c, watch, now.Header.Revision); err != nil || len(f.changes) > 0 {
+			return err
+		}
+
+		// The watch of a stopped, frozen or isolated member is as silent as that of a quiet prefix.
+		_, err = c.Get(ctx, start, clientv3.WithCountOnly())
+		return err
 	})
 	f.cursor = strconv.FormatInt(f.at, 10)
 	return f, err
@@ -204,7 +212,7 @@ func (e etcdStore) changes(ctx context.Context, prefix, cursor string) (f feed, 
 // await reads the first events of a watch, which was created when the store was at revision now.
 func (f *feed) await(ctx context.Context, c *clientv3.Client, watch clientv3.WatchChan, now int64) error {
 	// The cursor of a quiet prefix must advance too, or a compaction would overtake it.
-	quiet := time.NewTimer(web.MaxWait - 3*time.Second)
+	quiet := time.NewTimer(web.MaxWait - time.Second)
 	defer quiet.Stop()
 	for {
 		select {

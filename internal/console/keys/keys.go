@@ -21,7 +21,17 @@ var files embed.FS
 func New() web.Section { return section(etcdKeyspace(), consulKeyspace()) }
 
 // NewConsul returns the section with only the pages of the Consul KV store.
-func NewConsul() web.Section { return section(consulKeyspace()) }
+func NewConsul() web.Section {
+	k := consulKeyspace()
+	s := section(k)
+
+	// The Consul API reports no sizes, so this page names the command that measures them.
+	s.Routes["GET /kv/space"] = func(r *web.Request) (web.View, error) {
+		p := k.prefixOf(r)
+		return web.View{Template: "space", Data: p, Title: p.title("Space used")}, nil
+	}
+	return s
+}
 
 // keyspace is one of the two stores, as the user sees it.
 type keyspace struct {

@@ -55,7 +55,9 @@ func (k *keyspace) live(r *web.Request) (web.View, error) {
 
 func (k *keyspace) liveStep(r *web.Request) (web.View, error) {
 	p := k.liveOf(r)
-	f, err := k.open(r).changes(r.Context(), p.Followed.Name, r.Form.Get("cursor"))
+	ctx, cancel := r.Brief()
+	defer cancel()
+	f, err := k.open(r).changes(ctx, p.Followed.Name, r.Form.Get("cursor"))
 	if err != nil {
 		return web.View{}, explain(err)
 	}

@@ -97,6 +97,17 @@ type quotaRow struct {
 	share
 }
 
+// Level returns the class that marks a quota which refuses writes, or is about to.
+func (q quotaRow) Level() string {
+	switch {
+	case q.Used >= q.Of:
+		return "bad"
+	case q.Percent() >= 80:
+		return "warn"
+	}
+	return ""
+}
+
 // prefixScan is the measurement of the prefix in one keyspace.
 type prefixScan struct {
 	Keyspace keyspace

@@ -54,11 +54,12 @@ type Request struct {
 	rejected  bool                   // the Consul API has refused the user's token
 }
 
-// Timeouts of a Handler. MaxWait leaves time to render the view.
+// Timeouts of a Handler.
 const (
 	requestTimeout = 30 * time.Second
-	// MaxWait is how long a handler may wait for a change.
-	MaxWait = 20 * time.Second
+	// MaxWait is how long a handler may wait for a change. The browser takes a reply that needs 10
+	// seconds for an outage, and withdraws the view's verdicts.
+	MaxWait = 5 * time.Second
 )
 
 // Brief returns a context for calls that normally take milliseconds, so that the user soon learns
