@@ -15,7 +15,7 @@ unexport $(filter-out CONSUL_BIN,$(filter ETCD_% ETCDCTL_% CONSUL_% VAULT_% BAO_
 # for timers, so more of them run in parallel than a small machine has cores.
 GOTEST := $(GO) test -vet=off -parallel 8 -timeout 30m
 
-.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9-]*\):.*/\1/p' Makefile test/suites.mk)
+.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9-]*\):.*/\1/p' Makefile)
 
 ##@ Build and run
 
@@ -41,7 +41,6 @@ docs: ## Rewrite the generated documentation pages
 	$(GOTEST) -count=1 -run '^TestPage$$' ./internal/consul/consulconf ./internal/clients/doctor ./internal/base/layout ./internal/api/problem ./internal/store/caspace ./internal/server/failover -rewrite
 	cd test && $(GOTEST) -count=1 -run 'Page$$' ./httpapi -rewrite
 	cd test && $(GOTEST) -count=1 -run '^TestCopies' ./chart -rewrite
-	$(GO) -C test build -o ../bin/verify ./verify && bin/verify -page
 
 record-api: build ## Rewrite the recorded responses of the HTTP API, and its reference
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -run Response ./httpapi -rewrite
@@ -53,7 +52,7 @@ clean: ## Remove bin and dist
 help: ## List the targets
 	@awk -F ':.*## ' '/^##@ / { printf "%s%s:\n", groups++ ? "\n" : "", substr($$0, 5) } \
 		/^[a-z0-9-]+:.*## / { printf "  %-18s %s\n", $$1, $$2 }' Makefile
-	@printf '\nThe comments in the Makefile describe the settings. test/suites.mk has a target for each suite.\n'
+	@printf '\nThe comments in the Makefile describe the settings.\n'
 
 ##@ Checks
 
@@ -63,26 +62,39 @@ test: build ## Run the package tests and a short test of each mode
 	$(GOTEST) -p 4 -short ./...
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 ./smoke
 
-# Some suites compute and others wait, so JOBS of them run at a time (default 3).
-PARALLEL = --no-print-directory --assume-old=build --keep-going --output-sync --jobs=$(or $(JOBS),3)
+# docs/development/verify.md describes the next three targets. ONLY is a regular expression for the
+# names of checks, and LIST=1 lists the checks with the programs that they lack.
+VERIFY = $(GO) -C test build -o ../bin/verify ./verify && \
+	exec bin/verify -lane='$(LANE)' -only='$(value ONLY)' -list=$(or $(LIST),0)
+BUILD_UNLESS_LISTING := $(if $(LIST),,build)
 
-# The suites that wait start early, so that no core is idle at the end. Requires curl, openssl, swtpm
-# and what test-console requires.
-INTEGRATION := test-simulate-quick test-suites-quick test-console test-golden-quick test-tools
-test-integration: build ## Run the console's tests and the short forms of most suites
-	$(MAKE) $(PARALLEL) $(INTEGRATION)
+test-suites: $(BUILD_UNLESS_LISTING) ## Run the short suites of CI
+	@$(VERIFY) suites
 
-# Requires curl, openssl, swtpm and the full git history.
-EXTENDED := test-lifecycle-quick test-upgrade-quick test-slow test-conformance-quick test-conformance-consul-quick
-test-extended: build ## Run the slow package tests, and the short compatibility suites
-	$(MAKE) $(PARALLEL) $(EXTENDED)
+verify: $(BUILD_UNLESS_LISTING) ## Run the gate (two hours), or one LANE
+	@$(VERIFY) gate
 
-# See docs/development/verify.md.
-verify: $(if $(filter 1,$(LIST)),,build) ## Run every other suite (hours); takes ONLY, MINUTES and LIST=1
-	@$(GO) -C test build -o ../bin/verify ./verify
-	@bin/verify -only='$(ONLY)' -minutes='$(or $(MINUTES),0)' -jobs='$(or $(JOBS),1)' -short=$(or $(SHORT),0) -list=$(or $(LIST),0)
+search: $(BUILD_UNLESS_LISTING) ## Try new seeds and full sizes for HOURS (default 1)
+	@$(VERIFY) -hours='$(or $(HOURS),1)' -seed='$(or $(SEED),0)' search
 
-vet:
+# Every run saves its report in bin/reports, and a complete run also rewrites the figures in
+# docs/reference/benchmarks.md. Some workloads require Consul 1.7.3 or kube-apiserver on the PATH, or
+# their absolute paths in CONSUL_BIN and KUBE_APISERVER.
+#
+# ROUNDS=N sets the number of rounds. ROWS=put-16k,idle selects workloads, and a name may contain *.
+# BASELINE=PATH compares with another holdfast binary, SERVERS=etcd-mtls,consul,baseline,holdfast
+# selects the servers, and PROFILE=DIR saves CPU profiles of the overload workloads.
+#
+# Two further runs have their own sections of the page. CONFINE=1 runs the overload workloads with one
+# CPU and 512 MiB for each member. LONG=1 takes about an hour: it fills a store with KEYS keys (default
+# 10000000), and runs the Kubernetes mix for 2.2 times COMPACT_INTERVAL (default 5m).
+bench: build ## Benchmark Holdfast against etcd and Consul (about 35 minutes)
+	cd test/bench && $(GO) run . -binary $(abspath $(BIN)) $(if $(ROUNDS),-rounds $(ROUNDS)) \
+		$(if $(ROWS),-rows '$(ROWS)') $(if $(BASELINE),-baseline $(abspath $(BASELINE))) \
+		$(if $(SERVERS),-servers $(SERVERS)) $(if $(CONFINE),-confine) $(if $(PROFILE),-profile $(abspath $(PROFILE))) \
+		$(if $(LONG),-long) $(if $(KEYS),-keys $(KEYS)) $(if $(COMPACT_INTERVAL),-compact-interval $(COMPACT_INTERVAL))
+
+vet: ## Run vet in every module
 	.ci/each-module $(GO) vet
 
 lint: vet ## Run vet, gofmt and staticcheck in every module
@@ -114,28 +126,6 @@ test-console: build test/console/node_modules ## Test the console in headless Ch
 screenshots: build test/console/node_modules ## Save every page of the console in bin/screenshots
 	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node screenshots.js $(or $(SCENE),demo) $(ONLY)
 
-##@ Performance (use an idle machine)
-
-# Both targets write their results to docs/reference/benchmarks.md. ROUNDS=N sets the number of
-# rounds. ROWS=put-16k,idle only prints these workloads, and with WRITE=1 publishes their rounds.
-# A name may contain *. BASELINE=PATH prints a comparison with another holdfast binary, and
-# SERVERS=etcd-mtls,consul,baseline,holdfast selects the servers. CONFINE=1 runs the overload
-# workloads with one CPU and 512 MiB for each member, and PROFILE=DIR saves their CPU profiles.
-BENCH = cd test/bench && $(GO) run . -binary $(abspath $(BIN)) $(if $(ROUNDS),-rounds $(ROUNDS)) \
-	$(if $(ROWS),-rows '$(ROWS)') $(if $(BASELINE),-baseline $(abspath $(BASELINE))) \
-	$(if $(SERVERS),-servers $(SERVERS)) $(if $(CONFINE),-confine) $(if $(PROFILE),-profile $(abspath $(PROFILE))) \
-	$(if $(if $(ROWS)$(BASELINE)$(SERVERS)$(CONFINE)$(PROFILE),$(WRITE),1),-write ../../docs/reference/benchmarks.md)
-
-# Some workloads require Consul 1.7.3 or kube-apiserver on the PATH, or their absolute paths in
-# CONSUL_BIN and KUBE_APISERVER.
-bench: build ## Benchmark Holdfast against etcd and Consul (about 35 minutes)
-	$(BENCH)
-
-# KEYS is the size of the largest store (default 10000000). The Kubernetes mix runs for 2.2 times
-# COMPACT_INTERVAL (default 5m) on each server.
-bench-long: build ## Benchmark the Kubernetes mix and 10 million keys (about an hour)
-	$(BENCH) -long $(if $(KEYS),-keys $(KEYS)) $(if $(COMPACT_INTERVAL),-compact-interval $(COMPACT_INTERVAL))
-
 ##@ Packaging
 
 # Installs the binary, licenses, manual, man pages, completions and systemd units. Go is not required after
@@ -147,8 +137,7 @@ install: $(if $(shell command -v $(GO)),build) ## Install under DESTDIR and PREF
 package: ## Build deb, rpm, tar.gz, OCI and Helm packages in dist/
 	cd tools/package && $(GO) run . build $(if $(filter command line,$(origin ARCH)),-arch $(ARCH)) $(if $(SIGNING_KEY),-key $(abspath $(SIGNING_KEY)))
 
-# SIGNING_KEY=FILE names the signing key. SKIP_TESTS=1 skips the tests.
+# Requires the report of `make verify` for this commit, and attaches it. SIGNING_KEY=FILE names the
+# signing key. SKIP_TESTS=1 releases without the report and the tests.
 release: ## Check, test, package, sign and locally tag VERSION=x.y.z
 	cd tools/package && $(GO) run . release $(if $(SIGNING_KEY),-key $(abspath $(SIGNING_KEY))) $(if $(SKIP_TESTS),-skip-tests) "$(VERSION)"
-
-include test/suites.mk

@@ -34,7 +34,7 @@ jobs:
 
   race:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
         with:
@@ -44,4 +44,4 @@ jobs:
           go-version: "1.27"
           check-latest: true
           cache: false # The cache of the check job has the same key, but no race build.
-      - run: make test-race-quick
+      - run: sudo env "PATH=$PATH" make verify ONLY=race-detector

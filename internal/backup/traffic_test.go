@@ -80,7 +80,7 @@ func startGateway(t *testing.T, program string) (string, *traffic) {
 func TestS3Traffic(t *testing.T) {
 	program := os.Getenv("VERSITYGW")
 	if program == "" {
-		t.Skip("needs an S3 server; `make test-s3` runs it")
+		t.Skip("needs an S3 server; `make search ONLY=s3-traffic` runs it")
 	}
 	const day, month = 24 * time.Hour, 30
 	to, counted := startGateway(t, program)

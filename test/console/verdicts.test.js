@@ -1,4 +1,4 @@
-// A verdict in the present tense is current, and a printed command works. `make test-s3` runs this
+// A verdict in the present tense is current, and a printed command works. The check console-s3 runs this
 // file with a real S3 server.
 
 import assert from "node:assert/strict";
@@ -14,7 +14,7 @@ import { credentials, s3Error, startS3 } from "./s3.js";
 
 /** @import { Tab } from "./browser.js" */
 
-const realS3 = { skip: !process.env.VERSITYGW && "`make test-s3` runs it" };
+const realS3 = { skip: !process.env.VERSITYGW && "the check console-s3 runs it" };
 const backedUp = "Recent writes are backed up";
 
 /** @type {Host} */

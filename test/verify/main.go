@@ -1,6 +1,9 @@
-// Command verify is the engine of `make verify`. It runs the suites that CI omits, records each
-// outcome in one result file, and generates the reliability and benchmark pages from that file. It
-// runs in the root of the repository; docs/development/verify.md describes its use.
+// Command verify is the engine of `make verify`, `make search` and `make test-suites`. It runs in the
+// root of the repository, and docs/development/verify.md describes its use.
+//
+// A check is a shell command. lanes.go lists the checks of the gate and of the search, and suites.go
+// lists the short suites of CI. No run depends on an earlier run: each one prints a report, and saves
+// it under bin/.
 package main
 
 import (
@@ -9,128 +12,67 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/signal"
-	"slices"
-	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
-
-	"holdfast.dev/holdfast/internal/testutil/record"
 )
 
-// The files that a run writes, relative to the root of the repository.
+// The files that a run reads and writes, relative to the root of the repository.
 const (
-	resultFile = "docs/reference/reliability.json"
-	pageFile   = "docs/reference/reliability.md"
-	benchFile  = "docs/reference/benchmarks.md"
-	tuningFile = "docs/cluster/tuning.md"
-	logDir     = "bin/logs"
+	foundFile = "test/verify/found.txt"
+	logDir    = "bin/logs"
+	reportDir = "bin/reports"
+	toolDir   = "bin/tools"
 )
-
-// pages lists the files in which render replaces the generated parts.
-var pages = []string{pageFile, benchFile, tuningFile}
 
 type options struct {
-	root  string
-	only  string
-	limit time.Duration
-	jobs  int
-	short bool
-	list  bool
-	out   io.Writer
+	root string
+	lane string // empty for all lanes
+	only string // a regular expression for the names of checks
+	list bool
+	out  io.Writer
+
+	// Only the search has these settings.
+	length time.Duration
+	seed   int64
 }
 
 func main() {
-	o := options{root: ".", out: os.Stdout}
-	flag.StringVar(&o.only, "only", "", "comma-separated `names` of suites, which may contain * (ONLY)")
-	minutes := flag.Uint("minutes", 0, "time limit; 0 means no limit (MINUTES)")
-	flag.IntVar(&o.jobs, "jobs", 1, "number of suites that run at the same time (JOBS)")
-	flag.BoolVar(&o.short, "short", false, "shorten the longest suites (SHORT=1)")
-	flag.BoolVar(&o.list, "list", false, "list the suites and what they lack, and run nothing (LIST=1)")
-	page := flag.Bool("page", false, "only rewrite the generated pages from the result file")
-	flag.Usage = func() {
-		fmt.Fprintln(os.Stderr, "usage: make verify [ONLY=NAME,...] [MINUTES=NUMBER] [JOBS=NUMBER] [SHORT=1] [LIST=1]")
-	}
-	flag.Parse()
-	o.limit = time.Duration(*minutes) * time.Minute
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	err := checkResults(o.root, suites)
-	if err == nil && *page {
-		err = update(o.root, suites)
-	} else if err == nil {
-		err = verify(ctx, o, suites)
-	}
-	if err != nil {
+
+	if err := run(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "verify:", err)
 		os.Exit(1)
 	}
 }
 
-// verify returns nil only if every selected suite has passed on the present source, or o.list is set.
-func verify(ctx context.Context, o options, all []suite) error {
-	if o.jobs < 1 {
-		return errors.New("JOBS must be at least 1")
-	}
-	selected, err := selectSuites(all, o.only)
-	if err != nil {
-		return err
-	}
-	r := &runner{options: o, all: all}
-	if r.source, err = identify(o.root); err != nil {
-		return err
-	}
-	if !o.list {
-		if err := r.runAll(ctx, selected); err != nil {
-			return err
-		}
-	}
-	return r.summarize(selected)
-}
+func run(ctx context.Context) error {
+	o := options{root: ".", out: os.Stdout}
+	flag.StringVar(&o.lane, "lane", "", "run only the lane with this `name` (LANE)")
+	flag.StringVar(&o.only, "only", "", "run only the checks that match this regular `expression` (ONLY)")
+	flag.BoolVar(&o.list, "list", false, "list the checks and what they lack, and run nothing (LIST=1)")
+	hours := flag.Float64("hours", 1, "length of the search (HOURS)")
+	flag.Int64Var(&o.seed, "seed", 0, "first seed of the search; 0 selects a random seed (SEED)")
+	flag.Parse()
 
-func (r *runner) summarize(selected []suite) error {
-	results, err := load(r.root)
-	if err != nil {
+	if err := checkGoFlags(os.Getenv("GOFLAGS")); err != nil {
 		return err
 	}
-	table := tabwriter.NewWriter(r.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "\nSUITE\tESTIMATE\tOUTCOME\tNOTE")
-	counts := map[outcome]int{}
-	var lacking []requirement
-	open := 0
-	for _, s := range selected {
-		last := results[s.name].whole().latest()
-		status, note := last.Outcome, last.Reason
-		if !r.isCurrent(s, last) {
-			if status, note = notRun, ""; last.Outcome != "" {
-				note = fmt.Sprintf("%s on %s", last.verdict(), last.Commit)
-			}
-		}
-		if missing := s.missing(); status != passed && len(missing) > 0 {
-			lacking, note = append(lacking, missing...), describe(missing)
-		}
-		if n := results[s.name].open(); n > 0 {
-			open, note = open+n, strings.TrimPrefix(fmt.Sprintf("%s; %s", note, record.Count(n, "open problem")), "; ")
-		}
-		counts[status]++
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", s.name, r.estimate(s, last), status, note)
-	}
-	if err := table.Flush(); err != nil {
-		return err
-	}
-	if advice := installAdvice(lacking); len(advice) > 0 {
-		fmt.Fprintf(r.out, "\nTo provide what is missing:\n  %s\n", strings.Join(advice, "\n  "))
-	}
-	fmt.Fprintf(r.out, "\n%d passed, %d failed, %d skipped, %d not run. The results are in %s.\n", counts[passed], counts[failed], counts[skipped], counts[notRun], resultFile)
-	if open > 0 {
-		fmt.Fprintf(r.out, "Misses and failures without a named fix: %d. See %s.\n", open, pageFile)
-	}
-	if left := len(selected) - counts[passed]; left > 0 && !r.list {
-		return fmt.Errorf("%d of %d suites have not passed; the next run continues with them, and the logs are in %s", left, len(selected), logDir)
-	}
-	return nil
-}
 
-func sortedSet(items []string) []string { return slices.Compact(slices.Sorted(slices.Values(items))) }
+	switch flag.Arg(0) {
+	case "gate":
+		return runGate(ctx, o, lanes)
+	case "suites":
+		return runSuites(ctx, o, shortSuites)
+	case "search":
+		o.length = time.Duration(*hours * float64(time.Hour))
+		if o.seed == 0 {
+			o.seed = firstSearchSeed + rand.Int64N(1e9)
+		}
+		return runSearch(ctx, o, lanes)
+	}
+	return errors.New("run `make verify`, `make search` or `make test-suites`")
+}

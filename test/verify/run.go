@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -18,15 +17,23 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// stopTime is how long an interrupted suite has to remove its mounts and namespaces.
+// stopTime is how long an interrupted check has to remove its mounts and namespaces.
 const stopTime = 30 * time.Second
 
+// runner runs checks, and provides what they need.
 type runner struct {
 	options
-	all    []suite
-	source source
+	requirements []requirement
 
 	printing sync.Mutex
+
+	providing sync.Mutex
+	met       map[string]bool  // by the name of a requirement
+	built     map[string]error // by the name of a requirement
+}
+
+func newRunner(o options) *runner {
+	return &runner{options: o, requirements: requirements, met: map[string]bool{}, built: map[string]error{}}
 }
 
 func (r *runner) printf(format string, args ...any) {
@@ -35,111 +42,41 @@ func (r *runner) printf(format string, args ...any) {
 	fmt.Fprintf(r.out, "%s  %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-// isCurrent reports whether last is a result for the present source and at least the requested size.
-func (r *runner) isCurrent(s suite, last result) bool {
-	return last.Digest == r.source.Digest && (last.Command == s.command(r.short) || last.Command == s.command(false))
+// logOf returns the file for the output of a task, relative to the root.
+func logOf(t task) string { return filepath.Join(logDir, t.lane, t.name+".log") }
+
+// run runs a task, and prints its outcome.
+func (r *runner) run(ctx context.Context, t task) result {
+	res := result{task: t}
+	if ctx.Err() != nil {
+		res.failure = "not started, because the run was interrupted"
+		return res
+	}
+	if err := r.provide(ctx, t); err != nil {
+		res.failure = err.Error()
+		r.printf("%s %s", t, res.failure)
+		return res
+	}
+
+	r.printf("%s started; its log is %s", t, logOf(t))
+	began := time.Now()
+	exit := r.execute(ctx, r.script(t), logOf(t))
+	res.took = time.Since(began).Round(time.Second)
+
+	output, err := os.ReadFile(filepath.Join(r.root, logOf(t)))
+	res.judge(errors.Join(exit, err), string(output))
+	res.finished = ctx.Err() == nil
+	if !res.finished {
+		res.failure = "interrupted"
+	}
+
+	r.printf("%s %s (%s)", t, res.outcome(), res.took)
+	return res
 }
 
-func (r *runner) estimate(s suite, last result) time.Duration {
-	switch {
-	case last.Outcome == passed && last.Command == s.command(r.short):
-		return time.Duration(last.Seconds) * time.Second
-	case r.short && s.short != "":
-		return time.Duration(min(s.minutes, shortMinutes)) * time.Minute
-	}
-	return time.Duration(s.minutes) * time.Minute
-}
-
-// runAll runs the suites that have not passed yet. Those with the oldest results go first, so that
-// a series of limited runs reaches every suite, even if some keep failing or the source changes.
-func (r *runner) runAll(ctx context.Context, selected []suite) error {
-	results, err := load(r.root)
-	if err != nil {
-		return err
-	}
-	last := func(s suite) result { return results[s.name].whole().latest() }
-	pending := slices.DeleteFunc(slices.Clone(selected), func(s suite) bool { return last(s).Outcome == passed && r.isCurrent(s, last(s)) })
-	slices.SortStableFunc(pending, func(a, b suite) int { return last(a).Started.Compare(last(b).Started) })
-	if r.limit > 0 {
-		var cancel func()
-		ctx, cancel = context.WithTimeout(ctx, r.limit)
-		defer cancel()
-	}
-	var running sync.WaitGroup
-	slots, errs := make(chan struct{}, r.jobs), make([]error, len(pending))
-	for i, s := range pending {
-		if s.alone {
-			running.Wait()
-		}
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			errs[i] = r.run(ctx, s, last(s))
-		})
-		if s.alone {
-			running.Wait()
-		}
-	}
-	running.Wait()
-	return errors.Join(errs...)
-}
-
-// run records the result of a suite, unless there is no time for it. A run that is interrupted, or
-// whose source changes, is recorded only if it has a problem.
-func (r *runner) run(ctx context.Context, s suite, last result) error {
-	estimate := r.estimate(s, last)
-	res := result{Suite: s.name, Command: s.command(r.short), Shortened: r.short && s.short != "", source: r.source, Started: time.Now().UTC(), Cores: runtime.NumCPU()}
-	deadline, limited := ctx.Deadline()
-	switch missing := s.missing(); {
-	case ctx.Err() != nil:
-		return nil
-	case len(missing) > 0 && last.Summary != "": // keep the result of a machine that could run it
-		r.printf("%s %s", s.name, describe(missing))
-		return nil
-	case len(missing) > 0:
-		res.Outcome, res.Reason = skipped, describe(missing)
-	case limited && time.Until(deadline) < estimate:
-		r.printf("%s was not started: it takes about %s; run it with a larger MINUTES", s.name, estimate)
-		return nil
-	default:
-		if err := r.checkSource(); err != nil {
-			return fmt.Errorf("%s was not started: %w", s.name, err)
-		}
-		log := filepath.Join(r.root, logDir, s.name+".log")
-		r.printf("%s >%s (about %s)", res.Command, log, estimate)
-		exit := r.execute(ctx, res.Command, log)
-		output, err := os.ReadFile(log)
-		if err != nil {
-			return errors.Join(exit, err)
-		}
-		res.Seconds = int(time.Since(res.Started).Seconds())
-		res.judge(s, exit, string(output))
-		if ctx.Err() != nil {
-			res.Outcome, res.Reason = skipped, "it was interrupted"
-			if len(res.problems()) == 0 {
-				r.printf("%s was interrupted", s.name)
-				return nil
-			}
-		} else if err := r.checkSource(); err != nil && exit == nil { // a suite that fails may leave files in the source
-			res.Outcome, res.Reason = skipped, "the source changed during the run"
-			if len(res.problems()) == 0 {
-				return fmt.Errorf("the result of %s is not recorded: %w", s.name, err)
-			}
-		}
-	}
-	r.printf("%s", strings.TrimSuffix(fmt.Sprintf("%s %s: %s", s.name, res.verdict(), res.Reason), ": "))
-	return update(r.root, r.all, res)
-}
-
-func (r *runner) checkSource() error {
-	now, err := identify(r.root)
-	if err == nil && now.Digest != r.source.Digest {
-		return errors.New("the source has changed during the run; see `git status`")
-	}
-	return err
-}
-
+// execute runs a shell command in its own process group, and writes its output to a log.
 func (r *runner) execute(ctx context.Context, command, log string) error {
+	log = filepath.Join(r.root, log)
 	if err := os.MkdirAll(filepath.Dir(log), 0o755); err != nil {
 		return err
 	}
@@ -148,31 +85,66 @@ func (r *runner) execute(ctx context.Context, command, log string) error {
 		return err
 	}
 	defer out.Close()
-	// `make verify` has built the binary, and other suites may be running it.
-	cmd := exec.CommandContext(ctx, "sh", "-c", "exec "+command+" --assume-old=build")
-	cmd.Dir, cmd.Stdout, cmd.Stderr = r.root, out, out
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool {
-		return !inherited.MatchString(entry) || strings.HasPrefix(entry, "GOFLAGS=") // it could contain -skip
-	})
-	cmd.SysProcAttr, cmd.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, stopTime
-	signal := func(s syscall.Signal) error { return syscall.Kill(-cmd.Process.Pid, s) }
-	cmd.Cancel = func() error { return signal(syscall.SIGINT) }
-	if err = cmd.Run(); ctx.Err() == nil || cmd.Process == nil {
+	fmt.Fprintf(out, "$ %s\n", command)
+
+	cmd, err := r.shell(ctx, command)
+	if err != nil {
 		return err
 	}
-	if testkit.Poll(context.Background(), stopTime, func() error {
-		if signal(0) == nil {
+	cmd.Stdout, cmd.Stderr = out, out
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.WaitDelay = stopTime
+	signalGroup := func(s syscall.Signal) error { return syscall.Kill(-cmd.Process.Pid, s) }
+	cmd.Cancel = func() error { return signalGroup(syscall.SIGINT) }
+
+	err = cmd.Run()
+	if ctx.Err() == nil || cmd.Process == nil {
+		return err
+	}
+
+	// The shell has exited, but its children may still be cleaning up.
+	stillRunning := testkit.Poll(context.Background(), stopTime, func() error {
+		if signalGroup(0) == nil {
 			return errors.New("the process group is not empty")
 		}
 		return nil
-	}) != nil {
-		return errors.Join(err, signal(syscall.SIGKILL))
+	})
+	if stillRunning != nil {
+		return errors.Join(err, signalGroup(syscall.SIGKILL))
 	}
 	return err
 }
 
-// inherited matches the variables that suites inherit: those of the toolchains, and the locations of
-// programs. Any other variable, such as ONLY or SEEDS, could shrink a suite without a record.
-// Under sudo, git needs SUDO_UID to accept the repository of another user.
-var inherited = regexp.MustCompile(`^(PATH|HOME|USER|SUDO_UID|TMPDIR|LANG|CC|GO\w*|XDG_\w+|SSL_\w+|NODE_\w+|(?i:\w+_proxy|npm_\w+)|` +
-	`HOLDFAST_RELEASE_\w+|HOLDFAST_ETCD_PROGRAMS|RELEASES|ETCD34|ROOTS|CNI_PATH)=`)
+// shell returns a command with the environment of a check. $ROOT is the root of the repository.
+func (r *runner) shell(ctx context.Context, command string) (*exec.Cmd, error) {
+	root, err := filepath.Abs(r.root)
+	if err != nil {
+		return nil, err
+	}
+
+	cmd := exec.CommandContext(ctx, "bash", "-e", "-o", "pipefail", "-c", command)
+	cmd.Dir = root
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return !inherited.MatchString(entry) })
+	cmd.Env = append(cmd.Env,
+		"ROOT="+root,
+		"PATH="+filepath.Join(root, toolDir)+":"+os.Getenv("PATH"),
+		"HOLDFAST_BIN="+filepath.Join(root, "bin/holdfast"),
+	)
+	return cmd, nil
+}
+
+// inherited matches the variables that checks inherit: those of the toolchains, and the locations of
+// programs. Any other variable could shrink a check without a trace in the report. Under sudo, git
+// needs SUDO_UID to accept the repository of another user.
+var inherited = regexp.MustCompile(`^(HOME|USER|SUDO_UID|TMPDIR|LANG|CI|CC|CGO_ENABLED|GO\w*|XDG_\w+|SSL_\w+|NODE_\w+|` +
+	`(?i:\w+_proxy|npm_\w+)|HOLDFAST_RELEASE_\w+|HOLDFAST_ETCD_PROGRAMS|ETCD34|CNI_PATH)=`)
+
+var selectsTests = regexp.MustCompile(`(^|[\s'"])--?(test\.)?(run|skip|short|list)\b`)
+
+// checkGoFlags refuses the flags with which `go test` would omit tests without reporting them.
+func checkGoFlags(flags string) error {
+	if flag := selectsTests.FindString(flags); flag != "" {
+		return fmt.Errorf("GOFLAGS contains %s, which would omit tests; remove it", strings.Trim(flag, ` '"`))
+	}
+	return nil
+}

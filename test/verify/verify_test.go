@@ -2,12 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,207 +16,232 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-const sampleMakefile = `
-test-good:
-	@echo $@$(SIZE)$(ONLY) >>bin/ran; echo '    a_test.go:1: figure crash: 3 | 4 kills.'; echo '--- PASS: TestA (0s)'
-test-bad:
-	@echo $@ >>bin/ran; echo 'figure crash: Nothing was lost.'; echo '--- FAIL: TestB (0s)'; false
-test-partial:
-	@echo '--- PASS: TestA (0s)'; echo '    --- SKIP: TestA/tpm (0s)'
-test-empty:
-	@echo 'ok  a  0.1s [no tests to run]'
-test-edits:
-	@echo '--- PASS: TestA (0s)' | tee new.go
-test-unfinished:
-	@echo '--- PASS: TestA (0s)'; echo '2 not finished'
-test-finds:
-	@touch leftover; false
-test-slow:
-	@echo 'figure crash: **Missed.** 2 s.'; echo '--- PASS: TestA (0s)'
-test-slow-and-edits: test-slow
-	@touch new.go
-test-slow-and-endless: test-slow test-endless
-test-endless:
-	@echo $@ >>bin/ran; exec sleep 600
-`
+// pass prints what `go test -v` prints for a test that passes.
+const pass = `echo '--- PASS: TestA (0s)'`
 
-var sampleSuites = []suite{
-	{name: "bad"}, {name: "good", short: "SIZE=1", minutes: 90}, {name: "partial"}, {name: "empty"},
-	{name: "lacking", needs: "no-such-program"}, {name: "edits"}, {name: "endless"},
-	{name: "unfinished", incomplete: `\d+ not finished`}, {name: "finds"},
-}
+// newRepository returns the options for a repository with one commit.
+func newRepository(t *testing.T) options {
+	o := options{root: t.TempDir(), out: io.Discard, length: time.Hour, seed: 7}
+	write(t, o, ".gitignore", "bin\n")
+	write(t, o, "bin/ran", "")
+	write(t, o, foundFile, "# No cases.\n")
 
-// sampleRepository returns the options for a new repository with the sample suites.
-func sampleRepository(t *testing.T, only string) options {
-	o := options{root: t.TempDir(), only: only, jobs: 1, out: io.Discard}
-	for name, text := range map[string]string{
-		"Makefile": sampleMakefile, ".gitignore": "bin\n", "bin/ran": "", tuningFile: "",
-		pageFile:  "| Crash | <!-- crash -->old | `good`, `bad`, `endless` |\n",
-		benchFile: "<!-- verify: good crash -->\n\n| A | B |\n|-|-|\n| old |\n\nold\n\n<!-- verify: bad crash -->\n\n| A |\n|-|\n| old |\n\nold\n",
-	} {
-		testkit.Check(t, os.MkdirAll(filepath.Dir(filepath.Join(o.root, name)), 0o700))
-		testkit.Check(t, os.WriteFile(filepath.Join(o.root, name), []byte(text), 0o600))
-	}
-	commit(t, o)
-	return o
-}
-
-func commit(t *testing.T, o options) {
 	cmd := exec.Command("sh", "-c", "git init && git add . && git -c user.name=test -c user.email=test@example.com commit -m test")
 	cmd.Dir, cmd.Env = o.root, clustertest.Environment()
 	_, err := testkit.Output(cmd)
 	testkit.Check(t, err)
+	return o
 }
 
-func read(t *testing.T, root, name string) string {
-	data, err := os.ReadFile(filepath.Join(root, name))
+func write(t *testing.T, o options, name, text string) {
+	t.Helper()
+	testkit.Check(t, os.MkdirAll(filepath.Dir(filepath.Join(o.root, name)), 0o700))
+	testkit.Check(t, os.WriteFile(filepath.Join(o.root, name), []byte(text), 0o600))
+}
+
+func read(t *testing.T, o options, name string) string {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(o.root, name))
 	testkit.Check(t, err)
 	return string(data)
 }
 
-func TestOnlyACompleteRunCountsAsPassed(t *testing.T) {
-	o := sampleRepository(t, "")
-	for _, c := range []struct {
-		name string
-		want outcome
-	}{{"good", passed}, {"bad", failed}, {"partial", skipped}, {"unfinished", skipped}, {"empty", failed}, {"lacking", skipped}, {"misspelled", ""}, {"edits", ""}} {
-		o.only = c.name
-		failure := verify(t.Context(), o, sampleSuites)
-		results, err := load(o.root)
-		testkit.Check(t, err)
-		if got := results[c.name].latest().Outcome; got != c.want || (failure == nil) != (c.want == passed) {
-			t.Errorf("%s: got the outcome %q and the error %v, want %q", c.name, got, failure, c.want)
+func wantText(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("want %q in:\n%s", part, text)
 		}
-	}
-	if page, want := read(t, o.root, pageFile), `-->\*Not established.*<br>3 \\\| 4 kills.<br>.bad. has no result.<br>.bad. failed.*<br>.endless. has no result`; !regexp.MustCompile(want).MatchString(page) {
-		t.Errorf("the page does not match %q:\n%s", want, page)
-	}
-	if page := read(t, o.root, benchFile); !strings.Contains(page, "|-|-|\n| 3 | 4 kills. |\n") || !strings.Contains(page, "not been measured") || strings.Contains(page, "old") {
-		t.Errorf("the tables do not show exactly the figures of the suite that passed:\n%s", page)
 	}
 }
 
-func TestRunResumesUntilTheSourceChanges(t *testing.T) {
-	t.Setenv("ONLY", "-leaked")
-	o := sampleRepository(t, "go*,bad")
-	runs := func(when, want string) {
-		t.Helper()
-		before := read(t, o.root, "bin/ran")
-		if verify(t.Context(), o, sampleSuites) == nil {
-			t.Errorf("%s: the run succeeded although a suite fails", when)
-		}
-		if got := strings.Join(strings.Fields(read(t, o.root, "bin/ran")[len(before):]), " "); got != want {
-			t.Errorf("%s: ran %q, want %q", when, got, want)
-		}
+func gateOf(checks ...check) []lane { return []lane{{name: "a", gate: checks}} }
+
+const gateReport = reportDir + "/verify.md"
+
+func TestGateFailsUnlessEveryTestRanAndPassed(t *testing.T) {
+	for outcome, c := range map[string]check{
+		"failed: TestB":                         {command: `echo '--- FAIL: TestB (0s)'; false`},
+		"failed: TestHidden":                    {command: `echo '--- FAIL: TestHidden (0s)'; ` + pass},
+		"failed: exit status 3":                 {command: `(exit 3) | cat; ` + pass},
+		"skipped TestA/tpm":                     {command: pass + `; echo '    --- SKIP: TestA/tpm (0s)'`},
+		"skipped 2 not finished":                {command: pass + `; echo $((1+1)) not finished`, incomplete: `\d+ not finished`},
+		"missed the guarantee crash":            {command: `echo '  a_test.go:1: figure crash: **Missed.** 2 s.'; ` + pass},
+		"its output does not show that tests r": {command: `echo ok`},
+		"its output does not show that test":    {command: pass, summary: `^\d+ seeds$`},
+		"needs no-such-program":                 {command: pass, needs: "no-such-program"},
+	} {
+		t.Run(outcome, func(t *testing.T) {
+			o := newRepository(t)
+			c.name = "bad"
+
+			err := runGate(t.Context(), o, gateOf(c, check{name: "good", command: pass}))
+
+			if err == nil {
+				t.Error("the gate passed")
+			}
+			wantText(t, read(t, o, gateReport), "| "+outcome, "| 1 test passed", "\nResult: failed\n")
+		})
 	}
-	o.limit = time.Hour
-	runs("with too little time", "test-bad")
-	o.short = true
-	runs("shortened", "test-good1 test-bad")
-	o.short, o.limit = false, 0
-	runs("in full", "test-good test-bad")
-	commit(t, o)
-	runs("after the results were committed", "test-bad")
-	testkit.Check(t, os.WriteFile(filepath.Join(o.root, "new.go"), nil, 0o600))
-	runs("after a change", "test-good test-bad")
 }
 
-func TestFailureThatChangesTheSourceIsRecordedAndEndsTheRun(t *testing.T) {
-	o := sampleRepository(t, "finds,good")
-	failure := verify(t.Context(), o, sampleSuites)
-	results, err := load(o.root)
+func TestReportNamesTheCommitAndItsFigures(t *testing.T) {
+	o := newRepository(t)
+	commit, err := describeSource(o.root)
 	testkit.Check(t, err)
-	if ran := read(t, o.root, "bin/ran"); failure == nil || results["finds"].latest().Outcome != failed || ran != "" {
-		t.Errorf("got the error %v and the results %v after running %q, want a recorded failure and no later suite", failure, results, ran)
+	good := check{
+		name:         "good",
+		command:      `echo '    a_test.go:1: figure crash: 4 kills.'; echo '--- SKIP: FuzzA/1 (0s)'; ` + pass,
+		inapplicable: `^Fuzz`,
+	}
+
+	testkit.Check(t, runGate(t.Context(), o, gateOf(good)))
+
+	wantText(t, read(t, o, gateReport), "- crash (a/good): 4 kills.\n", "\nCommit: "+commit+"\n", "\nResult: passed\n")
+}
+
+func TestReportShowsThatTheSourceChangedDuringTheRun(t *testing.T) {
+	for _, change := range []string{
+		"touch new.go",
+		"git -c user.name=test -c user.email=test@example.com commit --allow-empty -m later",
+	} {
+		o := newRepository(t)
+
+		testkit.Check(t, runGate(t.Context(), o, gateOf(check{name: "edit", command: change + "; " + pass})))
+
+		wantText(t, read(t, o, gateReport), modified+"\n")
 	}
 }
 
-func TestFuzzInputIsSourceOnlyOnceItIsTracked(t *testing.T) {
-	o := sampleRepository(t, "")
-	write := func(name, text string) source {
-		path := filepath.Join(o.root, name)
-		testkit.Check(t, os.MkdirAll(filepath.Dir(path), 0o700))
-		testkit.Check(t, os.WriteFile(path, []byte(text), 0o600))
-		s, err := identify(o.root)
-		testkit.Check(t, err)
-		return s
+func TestPartOfTheGateWritesNoReportForARelease(t *testing.T) {
+	all := []lane{
+		{name: "a", gate: []check{{name: "good", command: pass}}},
+		{name: "b", gate: []check{{name: "bad", command: "false"}}},
 	}
-	const input = "a/b/testdata/fuzz/FuzzA/1"
-	clean, err := identify(o.root)
-	testkit.Check(t, err)
-	if got := write(input, "found"); got != clean {
-		t.Errorf("an untracked input changed the source from %v to %v", clean, got)
-	}
-	for _, name := range []string{input, "a/b/testdata/golden"} {
-		commit(t, o)
-		before, err := identify(o.root)
-		testkit.Check(t, err)
-		if got := write(name, "edited"); got.Digest == before.Digest || got.Commit != before.Commit+"-dirty" {
-			t.Errorf("the source is %v before and %v after writing %s", before, got, name)
-		}
-	}
-}
+	for _, selection := range []options{{lane: "a"}, {only: "GOOD"}} {
+		o := newRepository(t)
+		o.lane, o.only = selection.lane, selection.only
 
-func TestMissingProgramKeepsAnEarlierResultButFailsTheRun(t *testing.T) {
-	o := sampleRepository(t, "good")
-	testkit.Check(t, verify(t.Context(), o, sampleSuites))
-	before := read(t, o.root, resultFile)
-	testkit.Check(t, os.WriteFile(filepath.Join(o.root, "new.go"), nil, 0o600))
-	failure := verify(t.Context(), o, []suite{{name: "good", needs: "no-such-program"}})
-	if after := read(t, o.root, resultFile); failure == nil || after != before {
-		t.Errorf("got the error %v and the results %s, want an error and %s", failure, after, before)
-	}
-}
+		testkit.Check(t, runGate(t.Context(), o, all))
 
-func TestInterruptedSuiteHasAResultOnlyIfItMissed(t *testing.T) {
-	for target, want := range map[string]string{"test-endless": "not run", "test-slow-and-endless": "skipped; missed crash"} {
-		o := sampleRepository(t, "endless")
-		ctx, interrupt := context.WithCancel(t.Context())
-		done := make(chan error)
-		go func() { done <- verify(ctx, o, []suite{{name: "endless", target: target}}) }()
-		testkit.Until(t, "the suite runs", func() bool { return read(t, o.root, "bin/ran") != "" })
-		interrupt()
-		failure := <-done
-		results, err := load(o.root)
-		testkit.Check(t, err)
-		if got := results["endless"].latest().verdict(); failure == nil || got != want {
-			t.Errorf("%s: got the error %v and the outcome %q, want an error and %q", target, failure, got, want)
+		if _, err := os.Stat(filepath.Join(o.root, gateReport)); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("with LANE=%s ONLY=%s, %s exists", o.lane, o.only, gateReport)
 		}
 	}
 }
 
-func TestPageMatchesTheResultFile(t *testing.T) {
-	root := clustertest.Root(t)
-	results, err := load(root)
-	testkit.Check(t, err)
-	testkit.Check(t, checkResults(root, suites))
-	page := read(t, root, pageFile)
-	for _, name := range pages {
-		if text := read(t, root, name); render(text, suites, results) != text {
-			t.Errorf("%s differs from the result file; run `make docs`", name)
-		}
-	}
-	for _, m := range scenarioCells.FindAllStringSubmatch(page, -1) {
-		if _, err := selectSuites(suites, strings.ReplaceAll(m[2], "`", "")); err != nil {
-			t.Errorf("scenario %s: %v", m[1], err)
+func TestMisspelledSelectionFails(t *testing.T) {
+	for _, selection := range []options{{lane: "b"}, {only: "bad"}, {only: "("}} {
+		o := newRepository(t)
+		o.lane, o.only = selection.lane, selection.only
+		if runGate(t.Context(), o, gateOf(check{name: "good", command: pass})) == nil {
+			t.Errorf("the gate passed with LANE=%s ONLY=%s", o.lane, o.only)
 		}
 	}
 }
 
-func TestEveryTargetBelongsToATier(t *testing.T) {
-	root := clustertest.Root(t)
-	rules := read(t, root, "test/suites.mk")
-	lists := regexp.MustCompile(`(INTEGRATION|EXTENDED) := (.*\\\n)*.*`).FindAllString(read(t, root, "Makefile"), -1)
-	known := append(strings.Fields(strings.Join(lists, " ")), "test-race-quick", "test-robustness-quick") // subsets of suites
-	for _, s := range suites {
-		target := strings.Fields(s.command(false))[1]
-		if known = append(known, target); !strings.Contains(rules, "\n"+target+":") {
-			t.Errorf("suite %s has no target %s", s.name, target)
+func TestEnvironmentCannotShrinkACheck(t *testing.T) {
+	t.Setenv("HOLDFAST_SEED", "5")
+	o := newRepository(t)
+	testkit.Check(t, runGate(t.Context(), o, gateOf(check{name: "a", command: `test -z "$HOLDFAST_SEED"; ` + pass})))
+
+	for flags, refused := range map[string]bool{"-trimpath -run=X": true, "'-skip=a b'": true, "-short": true, "-trimpath": false} {
+		if err := checkGoFlags(flags); (err != nil) != refused {
+			t.Errorf("with GOFLAGS=%s, got %v, want a refusal: %t", flags, err, refused)
 		}
 	}
-	for _, m := range regexp.MustCompile(`(?m)^((?:test-|fuzz)\S*):.*\n\t`).FindAllStringSubmatch(rules, -1) {
-		if !slices.Contains(known, m[1]) {
-			t.Errorf("no tier runs %s; add it to suites.go, or to INTEGRATION or EXTENDED in the Makefile", m[1])
+}
+
+func TestInterruptedGateFails(t *testing.T) {
+	o := newRepository(t)
+	ctx, interrupt := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() {
+		done <- runGate(ctx, o, gateOf(
+			check{name: "endless", command: pass + "; echo yes >bin/ran; exec sleep 600"},
+			check{name: "later", command: pass, alone: true},
+		))
+	}()
+
+	testkit.Until(t, "the check runs", func() bool { return read(t, o, "bin/ran") != "" })
+	interrupt()
+
+	if <-done == nil {
+		t.Error("the gate passed")
+	}
+	wantText(t, read(t, o, gateReport), "| interrupted", "| not started", "\nResult: failed\n")
+}
+
+func TestProgramIsBuiltOnce(t *testing.T) {
+	o := newRepository(t)
+	r := newRunner(o)
+	r.requirements = []requirement{{name: "tool", build: "echo built >>bin/ran"}, {name: "broken", build: "false"}}
+
+	results := r.runTogether(t.Context(), []task{
+		{"a", check{name: "first", command: pass, needs: "tool"}},
+		{"a", check{name: "second", command: pass, needs: "tool broken"}},
+	})
+
+	if got := read(t, o, "bin/ran"); got != "built\n" {
+		t.Errorf("the builds wrote %q, want one line", got)
+	}
+	wantText(t, results[0].outcome(), "passed")
+	wantText(t, results[1].outcome(), "needs broken, which was not built")
+}
+
+func TestSearchReportsWhatItLeftOut(t *testing.T) {
+	o := newRepository(t)
+	write(t, o, "load/a_test.go", "func TestMain(m *testing.M) {}\nfunc TestSmall(t *testing.T) {}\nfunc TestLarge(t *testing.T) {}\n")
+	const note = `echo "$HOLDFAST_FULL,$HOLDFAST_SEED,$HOLDFAST_MINUTES,` + testName + `" >>bin/ran; ` + pass
+
+	testkit.Check(t, runSearch(t.Context(), o, []lane{{name: "a", search: []check{
+		{name: "load", command: note, eachTestOf: "load", minutes: 1, longTests: map[string]int{"TestLarge": 31}},
+		{name: "seeds", command: note, openEnded: true, minutes: 1},
+		{name: "soak", command: note, openEnded: true, minutes: 120},
+		{name: "cloud", command: note, needs: "no-such-program"},
+	}}}))
+
+	// TestLarge would take more than the half that sized checks get.
+	wantText(t, read(t, o, "bin/ran"), "1,7,,TestSmall\n,7,")
+	wantText(t, read(t, o, reportDir+"/search-7.md"),
+		"- a/load:TestLarge: takes about 31 minutes\n",
+		"- a/soak: needs at least 120 minutes\n",
+		"- a/cloud: needs no-such-program\n",
+		"| a/seeds ")
+}
+
+func TestSearchThatRunsNothingFails(t *testing.T) {
+	o := newRepository(t)
+	if runSearch(t.Context(), o, []lane{{name: "a", search: []check{{name: "long", command: pass, minutes: 61}}}}) == nil {
+		t.Error("the search passed")
+	}
+}
+
+func TestFailureOfTheSearchFailsTheGateUntilItIsFixed(t *testing.T) {
+	o := newRepository(t)
+	all := []lane{{
+		name: "a",
+		gate: []check{{name: "good", command: pass}},
+		search: []check{{
+			name:      "seeds",
+			command:   `echo "  a_test.go:9: rerun: test -e bin/fixed; echo seed $HOLDFAST_SEED ran"; false`,
+			summary:   `^seed \d+ ran$`,
+			openEnded: true,
+		}},
+	}}
+
+	for range 2 {
+		if runSearch(t.Context(), o, all) == nil {
+			t.Fatal("the search passed")
 		}
 	}
+	if got, want := read(t, o, foundFile), "# No cases.\na/seeds test -e bin/fixed; echo seed 7 ran\n"; got != want {
+		t.Errorf("the found cases are %q, want %q", got, want)
+	}
+
+	if runGate(t.Context(), o, all) == nil {
+		t.Error("the gate passed before the fix")
+	}
+	write(t, o, "bin/fixed", "")
+	testkit.Check(t, runGate(t.Context(), o, all))
 }

@@ -273,7 +273,7 @@ func TestRevocationCuts(t *testing.T) {
 	testkit.Check(t, commitRevocation(m, inprocess.Context(t), cert))
 	start := time.Now()
 	testkit.Check(t, c.SetReadDeadline(start.Add(30*time.Second)))
-	if n, err := io.Copy(io.Discard, c); os.IsTimeout(err) { // `make test-revocation` measures how soon
+	if n, err := io.Copy(io.Discard, c); os.IsTimeout(err) { // the lane `load` measures how soon
 		t.Errorf("a revoked connection lived for %s (%d bytes, %v)", time.Since(start), n, err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)

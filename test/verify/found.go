@@ -1,0 +1,81 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// readFound returns the cases in foundFile as checks of the gate. Each line names a check of the
+// search, whose requirements and rules apply, and then has the command that repeats the case.
+func readFound(root string, all []lane) ([]task, error) {
+	text, err := os.ReadFile(filepath.Join(root, foundFile))
+	if err != nil {
+		return nil, err
+	}
+
+	var tasks []task
+	for i, line := range strings.Split(string(text), "\n") {
+		line = strings.TrimSpace(line)
+		if line == "" || strings.HasPrefix(line, "#") {
+			continue
+		}
+
+		origin, command, _ := strings.Cut(line, " ")
+		t, ok := searchCheck(all, origin)
+		if !ok || command == "" {
+			return nil, fmt.Errorf("%s:%d: a line must have the LANE/CHECK of a search, a space and a command", foundFile, i+1)
+		}
+		t.name = fmt.Sprintf("found-%d", i+1)
+		t.command = command
+		tasks = append(tasks, t)
+	}
+	return tasks, nil
+}
+
+// searchCheck returns the check of the search with the given LANE/CHECK, or LANE/CHECK:TEST.
+func searchCheck(all []lane, name string) (task, bool) {
+	name, _, _ = strings.Cut(name, ":")
+	for _, l := range all {
+		for _, c := range l.search {
+			if t := (task{l.name, c}); t.String() == name {
+				return t, true
+			}
+		}
+	}
+	return task{}, false
+}
+
+// addFound appends the cases that repeat a failure to foundFile, unless it has them.
+func addFound(root string, res result) error {
+	name := filepath.Join(root, foundFile)
+	text, err := os.ReadFile(name)
+	if err != nil {
+		return err
+	}
+	known := strings.Split(string(text), "\n")
+
+	commands := res.reruns
+	if len(commands) == 0 {
+		commands = []string{res.command} // A test of a fixed size is its own case.
+	}
+	// One bug can fail hundreds of seeds, and the gate has no time for all of them.
+	commands = commands[:min(len(commands), maxFoundPerFailure)]
+
+	file, err := os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	for _, command := range commands {
+		if line := res.task.String() + " " + command; !slices.Contains(known, line) {
+			_, failure := fmt.Fprintln(file, line)
+			err = errors.Join(err, failure)
+		}
+	}
+	return errors.Join(err, file.Close())
+}
+
+const maxFoundPerFailure = 3
