@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/testutil/record"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -39,7 +40,7 @@ func TestClockStepEndsNoLeaseAndKeepsBackups(t *testing.T) {
 	})
 	g.renewLeases()
 
-	offsets := []time.Duration{time.Hour, 0, -time.Hour, 0, year, 0, -year, 0}
+	offsets := sample.Pick([]time.Duration{year, 0}, []time.Duration{time.Hour, 0, -time.Hour, 0, year, 0, -year, 0})
 	for _, offset := range offsets {
 		g.stepClock(offset)
 		if offset == 0 {
@@ -51,7 +52,7 @@ func TestClockStepEndsNoLeaseAndKeepsBackups(t *testing.T) {
 		}
 		t.Logf("the member passed with an offset of %s", offset)
 	}
-	record.Figure(t, "kernel-clock", "In %d steps by an hour or a year, none of %d renewed leases ended, and retention kept the newest chain. The member served new connections whenever the clock was right again.",
+	record.Figure(t, "kernel-clock", "In %d steps of the clock by up to a year, none of %d renewed leases ended, and retention kept the newest chain. The member served new connections whenever the clock was right again.",
 		len(offsets), leases)
 }
 

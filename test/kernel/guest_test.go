@@ -33,7 +33,7 @@ const patience = 10 * time.Minute
 // syncs that file only when the guest's kernel flushes the disk's cache.
 type guest struct {
 	t                     *testing.T
-	images                string // the output of the script image
+	images                string // from imageDir
 	disk                  *powerfs.Disk
 	diskFile              string
 	shellPort, clientPort int

@@ -2,46 +2,31 @@ package kernel
 
 import (
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/record"
-	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/test/lab/powerfs"
 )
-
-// imageDir returns the directory with the guest's files, or skips the test.
-func imageDir(t *testing.T) string {
-	dir := os.Getenv("HOLDFAST_GUEST")
-	if dir == "" {
-		t.Skip("run `make test-kernel`")
-	}
-	return dir
-}
 
 func TestPowerFailureLosesNoWrite(t *testing.T) {
 	images := imageDir(t)
 	t.Parallel()
-	kills, err := strconv.Atoi(os.Getenv("HOLDFAST_KILLS"))
-	testkit.Check(t, err)
-	var ext4, xfs int64
-	t.Cleanup(func() {
-		if !t.Failed() && ext4 > 0 && xfs > 0 {
-			record.Figure(t, "kernel-power", "None of %d acknowledged writes was lost in %s during key rotations on each of ext4 and XFS. The service started unaided every time.",
-				ext4+xfs, record.Count(kills, "power failure"))
-		}
-	})
-	for fs, writes := range map[string]*int64{"ext4": &ext4, "xfs": &xfs} {
+	kills := sample.Pick(1, 20)
+
+	for _, fs := range sample.Pick([]string{"ext4"}, []string{"ext4", "xfs"}) {
 		t.Run(fs, func(t *testing.T) {
 			t.Parallel()
 			g := install(t, images, fs)
 			g.failAfterInstallation()
 			g.failDuringRotations(kills)
 			g.must("holdfast seal verify")
-			*writes = g.ledger.Acknowledged()
+			writes := g.ledger.Acknowledged()
+
 			g.failWithoutFlushes()
+			record.Figure(t, "kernel-power", "On %s, none of %d acknowledged writes was lost in %s during key rotations. The service started unaided every time.",
+				fs, writes, record.Count(kills, "power failure"))
 		})
 	}
 }
