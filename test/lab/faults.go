@@ -75,6 +75,7 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 	i := &incident{injector: j, rng: rand.New(rand.NewPCG(seed, 1)), length: length, main: main}
 	do := map[string]func(context.Context) error{
 		"kill-leader": i.killLeader, "kill-one": i.killOne, "kill-majority": i.killMajority, "kill-all": i.killAll, "restart": i.restart,
+		"kill-starting": i.killStarting, "kill-compacting": i.killCompacting, "kill-snapshot": i.killSnapshot,
 		"pause-leader": i.pauseLeader, "pause-one": i.pauseOne, "pause-majority": i.pauseMajority,
 		"cut-halves": i.cutHalves, "cut-leader": i.cutLeader, "cut-ring": i.cutRing, "cut-bridge": i.cutBridge, "cut-one-way": i.cutOneWay, "cut-flapping": i.cutFlapping,
 		"cut-answers": i.cutAnswers, "slow-links": i.slowLinks, "lossy-links": i.lossyLinks, "narrow-link": i.narrowLink,
@@ -85,7 +86,7 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 		"site-leader": i.loseLeaderSite, "site-other": i.loseOtherSite,
 		"disk-full": i.diskFull, "disk-slow": i.diskSlow, "disk-error": i.diskError,
 		"clock-step": i.clockStep, "clock-drift": i.clockDrift, "descriptors": i.noDescriptors,
-		"transfer": i.transfer, "replace": i.replace, "compact": i.compact,
+		"transfer": i.transfer, "replace": i.replace, "compact": i.compact, "poison": i.poison,
 	}[kind]
 	if do == nil {
 		return fmt.Errorf("no fault is called %q", kind)
@@ -260,36 +261,6 @@ func (i *incident) restart(ctx context.Context) error {
 	return err
 }
 
-func (i *incident) pause(ctx context.Context, members []*member) error {
-	defer i.release(members)
-	if len(members) == 0 {
-		return nil
-	}
-	i.note("%s", names(members))
-	measure := i.length >= shortestFreeze && i.measurable(ctx, members)
-	for _, m := range members {
-		m.Signal(syscall.SIGSTOP)
-	}
-	if measure {
-		i.rec.leaderFailed(ctx, frozen, i.l.tape.now(), members[0])
-	} else {
-		i.rec.abandon(i.l.tape.now())
-	}
-	wait(ctx, i.length)
-	for _, m := range members {
-		m.Signal(syscall.SIGCONT)
-	}
-	return nil
-}
-
-func (i *incident) pauseLeader(ctx context.Context) error {
-	return i.pause(ctx, i.claim(1, i.c.leader(ctx)))
-}
-func (i *incident) pauseOne(ctx context.Context) error { return i.pause(ctx, i.claim(1)) }
-func (i *incident) pauseMajority(ctx context.Context) error {
-	return i.pause(ctx, i.claim(i.majority()))
-}
-
 // clockStep sets wall clocks wrong, together or apart.
 func (i *incident) clockStep(ctx context.Context) error {
 	members := i.claim([]int{1, len(i.c.all())}[i.rng.IntN(2)])
@@ -439,12 +410,12 @@ func (i *incident) compact(ctx context.Context) error {
 		if outcome != history.Answered {
 			continue
 		}
-		if now.Revision <= 1100 {
-			i.note("there is nothing yet")
-			return nil
+		revision := now.Revision - 1000
+		if revision <= 100 { // the run is young
+			revision = i.lab.watchedRevision()
 		}
-		_, outcome = client.do(ctx, m.slot, conn, history.Request{Kind: history.Compact, Revision: now.Revision - 1000})
-		i.note("at %d: %v", now.Revision-1000, outcome)
+		_, outcome = client.do(ctx, m.slot, conn, history.Request{Kind: history.Compact, Revision: revision})
+		i.note("at %d: %v", revision, outcome)
 		break
 	}
 	for _, m := range i.c.all() {

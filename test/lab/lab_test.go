@@ -24,8 +24,14 @@ func TestClusterSurvivesShortSchedule(t *testing.T) {
 	if !clustertest.InNamespaces(t) {
 		return
 	}
-	o := options{server: "holdfast-etcd", binary: clustertest.Binary(t), members: 3, clients: 6, fleet: 20, fleetConnections: 10, length: 30 * time.Second, round: 30 * time.Second, pause: 20 * time.Millisecond, seed: 1, out: t.TempDir()}
-	schedule := []fault{{At: 0, Kind: "kill-leader", For: 200 * time.Millisecond, Seed: 1}, {At: 2 * time.Second, Kind: "power-all", For: 100 * time.Millisecond, Seed: 2}, {At: 3 * time.Second, Kind: "cut-leader", For: 2 * time.Second, Seed: 3}}
+	o := options{server: "holdfast-etcd", binary: clustertest.Binary(t), members: 3, clients: 6, fleet: 20, fleetConnections: 10, length: time.Hour, round: time.Hour, pause: 20 * time.Millisecond, seed: 1, out: t.TempDir()}
+	schedule := []fault{
+		{At: 0, Kind: "kill-leader", For: 200 * time.Millisecond, Seed: 1},
+		{At: 2 * time.Second, Kind: "power-all", For: 100 * time.Millisecond, Seed: 2},
+		{At: 3 * time.Second, Kind: "cut-leader", For: 2 * time.Second, Seed: 3},
+		{At: 5 * time.Second, Kind: "kill-starting", For: 200 * time.Millisecond, Seed: 4},
+		{At: 6 * time.Second, Kind: "kill-compacting", Seed: 5},
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	r, err := o.one(ctx, schedule)
@@ -37,7 +43,7 @@ func TestClusterSurvivesShortSchedule(t *testing.T) {
 		t.Error("the run found violations, want none")
 	}
 	if r.total() != len(schedule) || r.PowerCuts != 3 || r.Hashes != 1 || r.Operations["answered"] < 50 || r.Events < 20 || r.Judged["linearizable reads"] == 0 {
-		t.Errorf("got %+v, want 3 faults, 3 power cuts, 1 comparison, 50 responses, 20 events and a linearizable read", r)
+		t.Errorf("got %+v, want 5 faults, 3 power cuts, 1 comparison, 50 responses, 20 events and a linearizable read", r)
 	}
 	if r.Judged["converged clients of the fleet"] != o.fleet || r.Fleet.Counts["resumed watches"] == 0 || len(r.Elections) == 0 {
 		t.Errorf("got the fleet %+v and the elections %v, want %d converged clients, a resumed watch and an election", r.Fleet, r.Elections, o.fleet)
@@ -102,7 +108,7 @@ func TestCorruptHistoryIsDetected(t *testing.T) {
 }
 
 func TestFiveMinutesIncludeEveryShortFault(t *testing.T) {
-	kinds, err := choose("", 3, 1, true)
+	kinds, err := selected("")
 	check(t, err)
 	for seed := range uint64(100) {
 		schedule := plan(seed, kinds, 5*time.Minute)
@@ -116,7 +122,7 @@ func TestFiveMinutesIncludeEveryShortFault(t *testing.T) {
 
 // TestPlan: same seed, same schedule; a schedule that was written down reads as the same; kinds are chosen as asked.
 func TestPlan(t *testing.T) {
-	kinds, err := choose("", 3, 1, true)
+	kinds, err := selected("")
 	check(t, err)
 	one, two := plan(5, kinds, 4*time.Hour), plan(5, kinds, 4*time.Hour)
 	if !reflect.DeepEqual(one, two) || len(one) < 300 || reflect.DeepEqual(one, plan(6, kinds, 4*time.Hour)) {
@@ -147,7 +153,7 @@ func TestPlan(t *testing.T) {
 		}
 	}
 	for list, want := range map[string][]string{"kill-l": {"kill-leader"}, "pause,-pause-one": {"pause-leader", "pause-majority"}, "clock": {"clock-step", "clock-drift"}, "cut-ring": nil} {
-		got, err := choose(list, 3, 1, true)
+		got, err := selected(list)
 		check(t, err)
 		var names []string
 		for _, k := range got {
@@ -157,23 +163,23 @@ func TestPlan(t *testing.T) {
 			t.Errorf("-faults %s with three members: %v, want %v", list, names, want)
 		}
 	}
-	if _, err := choose("kil", 3, 1, true); err != nil {
+	if _, err := selected("kil"); err != nil {
 		t.Error(err)
 	}
-	if _, err := choose("earthquake", 3, 1, true); err == nil {
+	if _, err := selected("earthquake"); err == nil {
 		t.Error("a fault that does not exist is chosen")
 	}
-	if clocks, _ := choose("clock", 3, 1, false); len(clocks) != 0 {
+	if clocks, _ := (options{faults: "clock", members: 3, servers: "etcd"}).choose(); len(clocks) != 0 {
 		t.Error("the clock of a server that is not ours is stepped")
 	}
 	check(t, writeSchedule(io.Discard, one))
 }
 
 func TestEachKindIsPlannedOnce(t *testing.T) {
-	kinds, err := choose("cut-long,large", 3, 1, true)
+	kinds, err := selected("cut-long,large")
 	check(t, err)
 	var got []string
-	for _, f := range planEach(1, kinds) {
+	for _, f := range planEach(1, kinds, 1, 0) {
 		got = append(got, f.Kind)
 	}
 	want := []string{"cut-long-dial", "cut-long-followers", "cut-long-leader", "cut-long-one-way", "large-delete", "large-snapshot"}
@@ -218,6 +224,9 @@ func TestAdditionalElectionFailsTheComparison(t *testing.T) {
 		t.Error("runs that reset no connection passed")
 	}
 }
+
+// selected returns the kinds that -faults selects for three members of Holdfast.
+func selected(faults string) ([]trait, error) { return options{faults: faults, members: 3}.choose() }
 
 func check(t *testing.T, err error) {
 	t.Helper()

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"sync"
 	"sync/atomic"
@@ -152,17 +151,9 @@ func (i *incident) largeSnapshot(ctx context.Context) error {
 	}
 	leader, followers := i.roles(ctx)
 	m, megabytes, prefix := followers[0], i.lab.o.snapshotMB, ballast+i.l.unique()+"/"
-	megabyte := func(n int) string { return fmt.Sprintf("%s%06d/", prefix, n) }
 	i.c.down(m)
 	before := snapshotsOf(m)
-	err := i.writeBatches(ctx, leader, megabytes, func(n int) (ops []clientv3.Op) {
-		for k := range 20 {
-			value := make([]byte, 50_000)
-			_, _ = rand.Read(value) // never fails
-			ops = append(ops, clientv3.OpPut(fmt.Sprint(megabyte(n), k), string(value)))
-		}
-		return ops
-	})
+	err := i.writeMegabytes(ctx, leader, prefix)
 	if err == nil {
 		err = i.outrun(ctx, leader)
 	}
@@ -179,12 +170,37 @@ func (i *incident) largeSnapshot(ctx context.Context) error {
 	snapshots := snapshotsOf(m) - before
 	i.missed = snapshots == 0
 	i.note("it installed %d snapshots", snapshots)
-	if err := i.writeBatches(ctx, leader, megabytes, func(n int) []clientv3.Op {
-		return []clientv3.Op{clientv3.OpDelete(megabyte(n), clientv3.WithPrefix())}
+	return i.deleteMegabytes(ctx, leader, prefix)
+}
+
+// megabyte returns the prefix of the nth megabyte below prefix.
+func megabyte(prefix string, n int) string { return fmt.Sprintf("%s%06d/", prefix, n) }
+
+// writeMegabytes writes -snapshot-mb of ballast below prefix.
+func (i *incident) writeMegabytes(ctx context.Context, through *member, prefix string) error {
+	return i.writeBatches(ctx, through, i.lab.o.snapshotMB, func(n int) (ops []clientv3.Op) {
+		for k := range 20 {
+			ops = append(ops, clientv3.OpPut(fmt.Sprint(megabyte(prefix, n), k), randomValue(50_000)))
+		}
+		return ops
+	})
+}
+
+// deleteMegabytes undoes writeMegabytes.
+func (i *incident) deleteMegabytes(ctx context.Context, through *member, prefix string) error {
+	if err := i.writeBatches(ctx, through, i.lab.o.snapshotMB, func(n int) []clientv3.Op {
+		return []clientv3.Op{clientv3.OpDelete(megabyte(prefix, n), clientv3.WithPrefix())}
 	}); err != nil {
 		return err
 	}
-	return i.dropBallast(ctx, leader, prefix)
+	return i.dropBallast(ctx, through, prefix)
+}
+
+// randomValue returns a value that does not compress.
+func randomValue(size int) string {
+	value := make([]byte, size)
+	_, _ = rand.Read(value) // never fails
+	return string(value)
 }
 
 // outrun writes until the log has grown by outrunEntries. Concurrent writes may share an entry.
@@ -232,6 +248,5 @@ func (i *incident) awaitCatchUp(ctx context.Context, m *member, limit time.Durat
 
 // snapshotsOf returns how many snapshots a Holdfast or etcd member has logged.
 func snapshotsOf(m *member) int {
-	log, _ := os.ReadFile(m.log) // without a log, the fault counts as left out
-	return len(regexp.MustCompile(`installed a snapshot|applied snapshot`).FindAllIndex(log, -1))
+	return len(regexp.MustCompile(`installed a snapshot|applied snapshot`).FindAllIndex(m.logFrom(0), -1))
 }

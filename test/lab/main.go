@@ -8,7 +8,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,6 +21,8 @@ import (
 
 	"go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/history"
@@ -34,74 +35,31 @@ const (
 	electionBaseline = "5cc28946"
 )
 
-// options are what the command line says.
-type options struct {
-	server, servers, binary, out, json, schedule, faults, plant string
-	members, sites, clients, elections                          int
-	length, round, pause, roundTrip                             time.Duration
-	seed                                                        uint64
-	keep, clean, list, each                                     bool
-	fleet, fleetConnections                                     int
-	deleteKeys, snapshotMB                                      int
-}
+// errFound means that a run was completed, and has found violations or missed a guarantee.
+var errFound = errors.New("the run has failed")
 
 func main() {
 	exitAfterFleet()
-	var o options
-	flag.StringVar(&o.servers, "server", "holdfast", "what to run, one after the other under the same schedule: holdfast (`holdfast server`), holdfast-etcd (`holdfast etcd` with TLS), etcd (the real one), release (`holdfast server` of the last release), mixed (members of both versions)")
-	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (default: a laboratory build of this checkout)")
-	flag.IntVar(&o.members, "members", 3, "members: 1, 3, 5 or 7")
-	flag.IntVar(&o.sites, "sites", 1, "sites over which the members are spread: 1, or from 3 to the number of members")
-	flag.DurationVar(&o.roundTrip, "round-trip", 80*time.Millisecond, "round-trip time between sites")
-	flag.IntVar(&o.clients, "clients", 12, "clients, beside watchers and what asks Consul's API")
-	flag.IntVar(&o.fleet, "fleet", 2000, "clients that list and watch one prefix, and reconnect after every fault; the default is 0 with -elections, a release or etcd")
-	flag.IntVar(&o.fleetConnections, "fleet-connections", 500, "most connections that the clients of the fleet share")
-	flag.IntVar(&o.elections, "elections", 0, "compare the elections of preview 3 and this checkout in so many cycles of link faults; replaces -server, -for, -faults and -schedule")
-	flag.DurationVar(&o.pause, "pause", 15*time.Millisecond, "pause of a client between two requests")
-	flag.DurationVar(&o.length, "for", 10*time.Minute, "how long")
-	flag.DurationVar(&o.round, "round", 2*time.Minute, "after how long the cluster is let come to rest, and what was seen is judged")
-	flag.Uint64Var(&o.seed, "seed", 0, "seed of the schedule (default: the time)")
-	flag.StringVar(&o.faults, "faults", "", "kinds of faults, comma-separated, by name or its beginning; -NAME leaves out (default: all)")
-	flag.BoolVar(&o.each, "each", false, "inject each selected kind of fault once, in random order, however long that takes; replaces -for")
-	flag.IntVar(&o.deleteKeys, "delete-keys", 400_000, "keys that the fault large-delete deletes with one request")
-	flag.IntVar(&o.snapshotMB, "snapshot-mb", 160, "megabytes that the fault large-snapshot adds to the state")
-	flag.StringVar(&o.schedule, "schedule", "", "file with the faults to do, a line each, as a run writes them; wins over -seed and -faults")
-	flag.StringVar(&o.plant, "plant", "", "a bug that the laboratory build is to have (see internal/base/faultinject): the laboratory has to find it")
-	flag.StringVar(&o.out, "out", "", "directory for logs, schedules, histories (default: a new one)")
-	flag.StringVar(&o.json, "json", "", "file for the figures as JSON")
-	flag.BoolVar(&o.keep, "keep", false, "keep every history, also good ones")
-	flag.BoolVar(&o.clean, "clean", false, "remove namespaces, interfaces and mounts of laboratories that were killed, and end")
-	flag.BoolVar(&o.list, "list", false, "list the kinds of faults, and end")
-	flag.Parse()
-	given := false
-	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "fleet" })
-	if !given && !o.hasFleetByDefault() {
-		o.fleet = 0
-	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	code := 0
-	switch err := top(ctx, o); {
-	case errors.Is(err, errFound):
-		code = 1
-	case err != nil:
-		fmt.Fprintln(os.Stderr, "lab:", err)
-		code = 2
+	err := execute(ctx, os.Args[1:])
+	stop()
+	if err == nil {
+		return
 	}
-	os.Exit(code)
+
+	fmt.Fprintln(os.Stderr, "lab:", err)
+	if errors.Is(err, errFound) {
+		os.Exit(1)
+	}
+	os.Exit(2)
 }
 
-// hasFleetByDefault reports whether all servers of the run promise to withstand a fleet.
-func (o options) hasFleetByDefault() bool {
-	return o.elections == 0 && !slices.ContainsFunc(strings.Split(o.servers, ","), func(name string) bool {
-		return !options{server: strings.TrimSpace(name)}.judgesLiveness()
-	})
-}
-
-// errFound means that a run was completed and has found violations.
-var errFound = errors.New("something is wrong")
-
-func top(ctx context.Context, o options) error {
+// execute executes a command line.
+func execute(ctx context.Context, args []string) error {
+	o, err := parse(args)
+	if err != nil {
+		return err
+	}
 	if o.list {
 		for _, t := range traits() {
 			fmt.Printf("%-18s %s\n", t.kind, t.what)
@@ -114,38 +72,12 @@ func top(ctx context.Context, o options) error {
 	if o.clean {
 		return clean()
 	}
-	if !slices.Contains([]int{1, 3, 5, 7}, o.members) {
-		return fmt.Errorf("-members %d: 1, 3, 5 or 7", o.members)
+	if o.run != "" {
+		return executeRun(ctx, o.run)
 	}
-	if o.sites != 1 && (o.sites < 3 || o.sites > o.members || o.roundTrip <= 0) {
-		return errors.New("-sites must be 1, or from 3 to the number of members, with a positive -round-trip")
-	}
-	if o.elections != 0 {
-		if o.elections < 0 || o.members == 1 {
-			return errors.New("-elections needs a positive number of cycles, and at least 3 members")
-		}
-		o.servers, o.length = "release,holdfast", time.Duration(o.elections)*time.Hour // the schedule ends the run
-	}
-	if o.members == 1 && strings.Contains(o.servers, "mixed") {
-		return errors.New("-server mixed needs at least 3 members")
-	}
-	if o.deleteKeys < 1 || o.snapshotMB < 1 {
-		return errors.New("-delete-keys and -snapshot-mb must be positive")
-	}
-	if o.fleet < 0 || o.fleetConnections < 1 {
-		return errors.New("-fleet must not be negative, and -fleet-connections must be positive")
-	}
-	if o.fleet > 0 && o.elections > 0 {
-		return errors.New("-elections runs without a fleet; omit -fleet")
-	}
-	if o.each {
-		o.length = 24 * time.Hour // the schedule ends the run
-	}
-	if o.seed == 0 {
-		o.seed = uint64(time.Now().UnixNano())
-	}
-	var err error
-	if o.out == "" {
+
+	temporary := o.out == ""
+	if temporary {
 		o.out, err = os.MkdirTemp("", "holdfast-lab-")
 	} else {
 		err = os.MkdirAll(o.out, 0o755)
@@ -153,32 +85,59 @@ func top(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
+
+	err = o.runServers(ctx)
+	switch {
+	case err == nil && temporary && !o.keep:
+		return os.RemoveAll(o.out)
+	case err != nil && ctx.Err() == nil:
+		fmt.Println("rerun:", rerunCommand(args, o.seed))
+	}
+	return err
+}
+
+// rerunCommand returns the command that repeats a command line from the root of the repository.
+func rerunCommand(args []string, seed uint64) string {
+	words := []string{"go -C test run ./lab"}
+	for _, arg := range args {
+		words = append(words, shell.Quote(arg))
+	}
+	if !slices.Contains(args, "-seed") {
+		words = append(words, fmt.Sprint("-seed ", seed))
+	}
+	return strings.Join(words, " ")
+}
+
+// runServers runs each server under the same schedule, and reports the results.
+func (o options) runServers(ctx context.Context) error {
 	schedule, err := o.plan()
 	if err != nil {
 		return err
 	}
+
 	var results []result
-	for name := range strings.SplitSeq(o.servers, ",") {
-		o.server = strings.TrimSpace(name)
+	figures := &figureLog{out: os.Stdout}
+	for _, o.server = range o.serverNames() {
 		r, err := o.one(ctx, schedule)
 		results = append(results, r)
 		if ctx.Err() != nil {
-			fmt.Println("broken off; what stands below is of the rounds before")
-		} else if err != nil {
+			fmt.Println("The run was interrupted. These are the results of its completed rounds.")
+			r.print(os.Stdout)
+			return ctx.Err()
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", o.server, err)
 		}
 		r.print(os.Stdout)
-		if ctx.Err() != nil {
-			break
-		}
-		if o.server == "holdfast" && o.plant == "" && o.sites == 1 && !r.bad() {
-			r.figures(new(testkit.Scope))
+		if o.judgesLiveness() && o.plant == "" && o.sites == 1 && !r.bad() {
+			r.figures(figures)
 		}
 	}
 	sideBySide(os.Stdout, results)
-	if o.sites > 1 && ctx.Err() == nil {
-		siteFigures(new(testkit.Scope), results)
+	if o.sites > 1 {
+		siteFigures(figures, results)
 	}
+
 	if o.json != "" {
 		data, err := json.MarshalIndent(results, "", "  ")
 		if err == nil {
@@ -188,15 +147,28 @@ func top(ctx context.Context, o options) error {
 			return err
 		}
 	}
+	if figures.missed {
+		return fmt.Errorf("%w: it has missed a guarantee", errFound)
+	}
+	return o.verdict(results)
+}
+
+// verdict returns nil if the results are as the options require.
+func (o options) verdict(results []result) error {
 	for _, r := range results {
-		if r.bad() {
+		switch {
+		case o.seeksBug() && !r.shows(o.plant):
+			return fmt.Errorf("%w: it has not found the planted bug %s", errFound, o.plant)
+		case o.seeksBug():
+			fmt.Printf("the laboratory has found the planted bug %s\n", o.plant)
+		case r.bad():
 			return errFound
 		}
 	}
-	if o.elections > 0 && ctx.Err() == nil {
+	if o.elections > 0 {
 		return compareElections(os.Stdout, results[0], results[1])
 	}
-	return ctx.Err()
+	return nil
 }
 
 // able returns an error that says what is missing on this host.
@@ -217,37 +189,46 @@ func able() error {
 	return nil
 }
 
-// plan reads or makes the schedule, and writes down what will be done.
-func (o options) plan() ([]fault, error) {
-	var schedule []fault
+// faultsToInject reads or makes the schedule.
+func (o options) faultsToInject() ([]fault, error) {
 	if o.elections > 0 {
-		schedule = electionPlan(o.seed, o.elections)
-	} else if o.schedule != "" {
+		return electionPlan(o.seed, o.elections), nil
+	}
+	if o.schedule != "" {
 		f, err := os.Open(o.schedule)
 		if err != nil {
 			return nil, err
 		}
 		defer f.Close()
-		if schedule, err = readSchedule(f); err != nil {
+		schedule, err := readSchedule(f)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", o.schedule, err)
 		}
-	} else {
-		kinds, err := choose(o.faults, o.members, o.sites, !strings.Contains(","+o.servers, ",etcd"))
-		if err != nil {
-			return nil, err
-		}
-		if o.each {
-			schedule = planEach(o.seed, kinds)
-		} else {
-			schedule = plan(o.seed, kinds, o.length)
-		}
+		return schedule, nil
+	}
+
+	kinds, err := o.choose()
+	if err != nil {
+		return nil, err
+	}
+	if o.each > 0 {
+		return planEach(o.seed, kinds, o.each, o.lasting), nil
+	}
+	return plan(o.seed, kinds, o.length), nil
+}
+
+// plan returns the schedule, and saves it.
+func (o options) plan() ([]fault, error) {
+	schedule, err := o.faultsToInject()
+	if err != nil {
+		return nil, err
 	}
 	name := filepath.Join(o.out, fmt.Sprintf("seed%d.schedule", o.seed))
 	f, err := os.Create(name)
 	if err != nil {
 		return nil, err
 	}
-	fmt.Printf("seed %d: %d faults, in %s\nthe same again: -seed %d, or -schedule %s\n", o.seed, len(schedule), name, o.seed, name)
+	fmt.Printf("seed %d: %d faults, in %s\n", o.seed, len(schedule), name)
 	return schedule, errors.Join(writeSchedule(f, schedule), f.Close())
 }
 
@@ -287,7 +268,14 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	began := time.Now()
 	lab := &laboratory{o: o, c: c, schedule: schedule, result: newResult()}
 	lab.result.Server, lab.result.Program, lab.result.Members, lab.result.Clients, lab.result.Seed = o.server, program, o.members, o.clients, o.seed
-	c.fell = lab.fell
+	rounds, endRounds := context.WithCancelCause(ctx)
+	defer endRounds(nil)
+	c.fell = func(m *member, exit error, excused bool) {
+		lab.fell(m, exit, excused)
+		if !excused && o.plant == string(faultinject.SkipSync) {
+			endRounds(errFound) // the round would only wait for a member that cannot start
+		}
+	}
 	lab.say("%s: %d members in %s", program, o.members, dir)
 	if err := kind.found(ctx, c); err != nil {
 		return lab.result, err
@@ -323,16 +311,14 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 		}
 		lab.result.Fleet = &fleetResult{Clients: o.fleet, Connections: min(o.fleet, o.fleetConnections), Counts: map[string]int{}}
 	}
-	err = lab.run(ctx)
+	err = lab.run(rounds)
+	if errors.Is(context.Cause(rounds), errFound) {
+		err = nil
+	}
 	if lab.fleet != nil {
 		lab.result.Fleet.CPUSeconds = lab.stopFleet().Seconds()
 		if err == nil && o.judgesLiveness() {
 			lab.checkCounts(ctx)
-		}
-	}
-	for _, f := range schedule {
-		if o.each && lab.result.Faults[f.Kind] == 0 {
-			lab.result.Undecided = append(lab.result.Undecided, "the fault "+f.Kind+" did not take place")
 		}
 	}
 	lab.result.Seconds = time.Since(began).Seconds()
@@ -340,7 +326,28 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	lab.result.Resets = int(lab.faults.resets.Load())
 	lab.result.Killed, lab.result.Frozen, lab.result.Isolated = lab.rec.result(killed), lab.rec.result(frozen), lab.rec.result(isolated)
 	lab.result.PowerCuts, lab.result.LostFiles, lab.result.LostNames = lab.faults.cuts, lab.faults.loss.Files, lab.faults.loss.Names
+	if o.each > 0 {
+		lab.result.Undecided = append(lab.result.Undecided, lab.omissions()...)
+	}
 	return lab.result, err
+}
+
+// omissions returns what a run with -each should have done or measured, and has not.
+func (lab *laboratory) omissions() (omitted []string) {
+	r := &lab.result
+	recoveries := map[string]outages{"kill-leader": r.Killed, "pause-leader": r.Frozen, "cut-leader": r.Isolated, "site-leader": r.Isolated}
+	for _, f := range lab.schedule {
+		if r.Faults[f.Kind] == 0 {
+			omitted = append(omitted, "the fault "+f.Kind+" did not take place")
+		}
+		// With a fleet, the cluster settles before each fault, so nothing excuses a missing figure.
+		took, timed := recoveries[f.Kind]
+		if timed && len(took) == 0 && f.For >= shortestFreeze && lab.judgesElections() && lab.o.members > 1 {
+			omitted = append(omitted, "the recovery from "+f.Kind+" was not measured")
+		}
+	}
+	slices.Sort(omitted)
+	return slices.Compact(omitted)
 }
 
 // fell notes that a member ended by itself.

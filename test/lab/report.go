@@ -64,6 +64,19 @@ func sideBySide(w io.Writer, results []result) {
 	}
 }
 
+// figureLog prints figures, and notes whether one has missed its guarantee.
+type figureLog struct {
+	out    io.Writer
+	missed bool
+}
+
+// Logf implements record.Logger.
+func (l *figureLog) Logf(format string, args ...any) {
+	line := fmt.Sprintf(format, args...)
+	l.missed = l.missed || strings.Contains(line, record.Missed)
+	fmt.Fprintln(l.out, line)
+}
+
 // figures reports the results of a run without violations for the reliability page.
 func (r *result) figures(t record.Logger) {
 	count := func(parts ...string) (n int) {
@@ -75,7 +88,11 @@ func (r *result) figures(t record.Logger) {
 		return n
 	}
 	if kills, cuts := count("kill-"), count("power-"); kills+cuts > 0 {
-		record.Figure(t, "crash", "There was no violation in %d crashes and %d power failures of one or more members.", kills, cuts)
+		record.Figure(t, "crash", "There was no violation in %d crashes and %d power failures in a %d-member cluster.", kills, cuts, r.Members)
+	}
+	if pauses := count("pause-"); pauses > 0 {
+		record.Figure(t, "pause", "None of %d linearizable reads was stale in a run with %s, %d of the leader.",
+			r.Judged["linearizable reads"], record.Count(pauses, "pause"), count("pause-leader"))
 	}
 	recovery := func(how string, took outages) {
 		if len(took) > 0 {

@@ -29,6 +29,7 @@ type laboratory struct {
 	faults   *injector
 	fleet    *fleetProcess // nil without a fleet
 	terms    termLedger
+	values   largeValues
 	schedule []fault
 	result   result
 	mu       sync.Mutex // of result and terms, while things run
@@ -66,6 +67,9 @@ func (lab *laboratory) run(ctx context.Context) error {
 		lab.judge(h, round)
 		last = &h
 		lab.say("round %d: %d operations from revision %d on, %d faults and %.0f s so far", round, len(h.Operations), initial.Revision, lab.result.total(), time.Since(start).Seconds())
+		if lab.o.seeksBug() && lab.result.shows(lab.o.plant) {
+			return nil
+		}
 		if time.Since(start) >= lab.o.length || next >= len(lab.schedule) {
 			return nil
 		}
@@ -188,6 +192,7 @@ func (lab *laboratory) load(ctx context.Context) (stop func()) {
 	var working, followed sync.WaitGroup
 	lab.l.run(clients, lab.o.clients, &working)
 	lab.others(clients, &working)
+	lab.writeValues(clients, &working)
 	if lab.o.judgesLiveness() && lab.o.elections == 0 { // both builds of a comparison have the same load
 		lab.probeMembers(clients, &working)
 		lab.holdLeases(clients, &working)
@@ -231,7 +236,7 @@ func (lab *laboratory) end(ctx context.Context) (history.History, error) {
 	t := lab.l.tape
 	err := lab.awaitRecovery(ctx)
 	if err == nil && ctx.Err() == nil {
-		err = lab.equal(ctx)
+		err = errors.Join(lab.equal(ctx), lab.checkValues(ctx))
 	}
 	lab.restWatchers()
 	t.gate.Lock()

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
 // fault is one fault of the schedule. It describes its targets, such as the leader, and they are chosen when it begins. Each fault has its own seed for such
@@ -43,6 +45,9 @@ func traits() []trait {
 		{"kill-one", "SIGKILL to one member", 0, 4 * s, 6, 1, true},
 		{"kill-majority", "SIGKILL to more than half of the members at once", 0, 3 * s, 3, 3, false},
 		{"kill-all", "SIGKILL to all members at once", 0, 2 * s, 3, 1, false},
+		{"kill-starting", "SIGKILL to one member, ten times in the first moments of its start", 120 * ms, 400 * ms, 2, 1, false},
+		{"kill-compacting", "SIGKILL to one member while it compacts and defragments", 0, 1 * s, 2, 1, false},
+		{"kill-snapshot", "SIGKILL to the receiver and the sender of a snapshot, and after its installation", 0, 0, 1, 3, false},
 		{"restart", "SIGTERM to one member after the other", 0, 1 * s, 3, 1, false},
 		{"pause-leader", "SIGSTOP to the leader, SIGCONT later", 100 * ms, 30 * s, 6, 1, false},
 		{"pause-one", "SIGSTOP to one member", 100 * ms, 10 * s, 3, 1, true},
@@ -83,26 +88,37 @@ func traits() []trait {
 		{"large-snapshot", "a follower receives a snapshot of -snapshot-mb over a link of 5 MB/s", 0, 0, 1, 3, false},
 		{"large-delete", "one request deletes -delete-keys keys", 0, 0, 1, 1, false},
 		{"compact", "everything but the last thousand revisions is compacted, members are defragmented", 0, 1 * s, 4, 1, true},
+		{"poison", "with -plant poison, each member receives a write that panics when it is applied", 0, 0, 4, 1, false},
 	}
 }
 
 // isLong reports whether a kind of fault has checks that need a healthy cluster at its start, and
 // no second fault.
 func isLong(kind string) bool {
-	return strings.HasPrefix(kind, "cut-long-") || strings.HasPrefix(kind, "large-")
+	return strings.HasPrefix(kind, "cut-long-") || strings.HasPrefix(kind, "large-") || kind == "kill-snapshot"
 }
 
-// choose returns the kinds that the comma-separated list allows and that make sense for so many members. A minus before a
-// name leaves it out; a name matches every kind that begins with it.
-func choose(list string, members, sites int, holdfast bool) ([]trait, error) {
-	var all []trait
-	for _, t := range traits() {
-		if members >= t.size && (holdfast || !strings.HasPrefix(t.kind, "clock-")) && (sites > 1 || !strings.HasPrefix(t.kind, "site-")) {
-			all = append(all, t)
-		}
+// allows reports whether a kind of fault makes sense with these options.
+func (o options) allows(t trait) bool {
+	switch {
+	case o.members < t.size:
+		return false
+	case strings.HasPrefix(t.kind, "clock-"), t.kind == "kill-snapshot": // they need Holdfast's hooks or its log
+		return !slices.Contains(o.serverNames(), "etcd")
+	case strings.HasPrefix(t.kind, "site-"):
+		return o.sites > 1
+	case t.kind == "poison":
+		return o.plant == string(faultinject.Poison)
 	}
+	return true
+}
+
+// choose returns the allowed kinds that -faults selects. A minus before a name leaves it out; a name
+// matches every kind that begins with it.
+func (o options) choose() ([]trait, error) {
+	all := slices.DeleteFunc(traits(), func(t trait) bool { return !o.allows(t) })
 	var named, without []string
-	for name := range strings.SplitSeq(list, ",") {
+	for name := range strings.SplitSeq(o.faults, ",") {
 		name = strings.TrimSpace(name)
 		minus := strings.HasPrefix(name, "-")
 		name = strings.TrimPrefix(name, "-")
@@ -110,7 +126,7 @@ func choose(list string, members, sites int, holdfast bool) ([]trait, error) {
 			continue
 		}
 		if !slices.ContainsFunc(traits(), func(t trait) bool { return strings.HasPrefix(t.kind, name) }) {
-			return nil, fmt.Errorf("no fault is called %q; lab -h lists them", name)
+			return nil, fmt.Errorf("no fault is called %q; lab -list lists them", name)
 		}
 		if minus {
 			without = append(without, name)
@@ -158,12 +174,27 @@ func plan(seed uint64, kinds []trait, length time.Duration) (faults []fault) {
 	return faults
 }
 
-// planEach makes a schedule that has each of the kinds once.
-func planEach(seed uint64, kinds []trait) (faults []fault) {
-	rng, at := rand.New(rand.NewPCG(seed, 0xeac)), time.Second
-	for _, n := range rng.Perm(len(kinds)) {
-		f := fault{At: at, Kind: kinds[n].kind, For: between(rng, kinds[n]), Seed: rng.Uint64()}
-		faults, at = append(faults, f), at+f.For+2*time.Second
+// planEach returns a schedule that has each kind so many times. If lasting is not 0, the faults last
+// as close to that time as they can. Otherwise a repeated kind has its shortest time, its longest time,
+// and random times.
+func planEach(seed uint64, kinds []trait, times int, lasting time.Duration) (faults []fault) {
+	rng := rand.New(rand.NewPCG(seed, 0xeac))
+	at := time.Second
+	for repetition := range times {
+		for _, n := range rng.Perm(len(kinds)) {
+			t := kinds[n]
+			f := fault{At: at, Kind: t.kind, For: between(rng, t), Seed: rng.Uint64()}
+			switch {
+			case lasting > 0:
+				f.For = min(max(lasting, t.shortest), t.longest)
+			case times > 1 && repetition == 0:
+				f.For = t.shortest
+			case repetition == 1:
+				f.For = t.longest
+			}
+			faults = append(faults, f)
+			at += f.For + aftermath
+		}
 	}
 	return faults
 }

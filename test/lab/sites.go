@@ -87,7 +87,7 @@ func (lab *laboratory) measureLatency(ctx context.Context) error {
 	} {
 		client, err := lab.c.client(request.to.slot)
 		l := latency{Request: request.name}
-		for err == nil && len(l.Seconds) < 100 {
+		for err == nil && len(l.Seconds) < lab.o.latencySamples {
 			call, cancel := context.WithTimeout(ctx, opTimeout)
 			began := time.Now()
 			if request.write {

@@ -103,6 +103,9 @@ func judgeError(err error) (history.Outcome, string) {
 			return history.Refused, text
 		}
 	}
+	if strings.Contains(text, poisonRefusal) {
+		return history.Refused, text
+	}
 	var inner rpctypes.EtcdError
 	unavailable := status.Code(err) == codes.Unavailable || errors.As(err, &inner) && inner.Code() == codes.Unavailable
 	if unavailable && (strings.Contains(text, "Error while dialing") || strings.Contains(text, "authentication handshake failed")) {
