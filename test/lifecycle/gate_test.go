@@ -13,7 +13,8 @@ type fixedPlan struct {
 	text string
 }
 
-// gatePlans are the plans of `make verify`. Together they have every step, mishap and key provider.
+// gatePlans are the plans of `make verify`. Together they have every step and key provider,
+// and every mishap that needs no earlier release.
 var gatePlans = map[*mode][]fixedPlan{
 	serverMode: {
 		{1, "schedule follow move-to-provider provider-outage take-over(port-taken) fail-back follow drill round-trip take-over-lost"},
@@ -26,7 +27,7 @@ var gatePlans = map[*mode][]fixedPlan{
 	etcdMode: {
 		{1, "3: etcd: swap-lagging snapshot restore-member-dir remove-and-add fleet"},
 		{2, "3: etcd: snapshot swap(some-hosts) restore-new-dir(different-snapshots) clean-up(done-twice) back-to-etcd swap-busy restore-same-dir(restored-alone)"},
-		{3, "3: released: upgrade(member-dir-tolerated) delete-member-dir(killed-during-start) stale-member-dir copy-put-back restart-all(late-host) force(lost-returns)"},
+		{3, "3: released: upgrade delete-member-dir(killed-during-start) stale-member-dir copy-put-back restart-all(late-host) force(lost-returns)"},
 		{4, "add(repeated) add(interrupted) remove(on-every-host)"},
 	},
 	consulMode: {
@@ -86,7 +87,7 @@ func TestGateHasEveryStepMishapAndProvider(t *testing.T) {
 			}
 		}
 		for _, k := range m.mishaps {
-			if !mishaps[k] {
+			if !mishaps[k] && k.name != "member-dir-tolerated" { // That mishap needs preview 2.
 				t.Errorf("%s: no plan of the gate has the mishap %s", m.name, k.name)
 			}
 		}

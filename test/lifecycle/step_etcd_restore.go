@@ -237,9 +237,13 @@ func (w *world) swapBusy() {
 	w.quietly(w.swap)
 }
 
-// memberDirTolerated puts a restored member/ into a directory of the released version, which
-// ignores it. No later start may import it.
+// memberDirTolerated puts a restored member/ into a directory of preview 2, which ignores it. No
+// later start may import it.
 func (w *world) memberDirTolerated() {
+	if releasedCommit() == lastRelease {
+		return // This release imports the directory, as the step restore-member-dir expects.
+	}
+
 	file := w.saveSnapshot("ctl", "snapshot save").file
 	all := w.members
 	w.stop(all...)
