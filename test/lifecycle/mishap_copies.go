@@ -49,7 +49,7 @@ func (w *world) hostCloned() {
 // clusterCloned forces a cluster from a copy, which keeps the backup schedule. The members are paused
 // while the copy starts, so that it cannot reach them, as in another network.
 func (w *world) clusterCloned() {
-	w.pauseWrites()
+	kept := w.settleWrites()
 	h := w.members[len(w.members)-1]
 	clone, arguments := w.cloneOf(h)
 	w.must("rm -f %s/list.yaml", clone)
@@ -60,12 +60,23 @@ func (w *world) clusterCloned() {
 	w.eventually("logged %s 'full backup completed|ready to serve'", clone)
 	w.signalMembers("CONT", syscall.SIGCONT)
 	w.resumeWrites()
+	w.noteCopy(clone, kept)
 	w.checkBeside(clone)
 	w.refused("the histories compete", "on desk backup verify %s", w.allCodes())
 	w.restoreOwnHistory()
 	w.stop(clone)
 	w.supersede()
 	w.backups.moments = nil // these now need --history
+}
+
+// noteCopy adds the history of a forced copy to the model, because a later check may restore its
+// backups. The copy skips revisions, so its data is no prefix of the cluster's history at its revision.
+func (w *world) noteCopy(clone *host, kept bound) {
+	copied := w.history.branch(w.expect(clone, w.history, atLeast(kept)))
+	copied.number = len(w.histories) + 1
+	copied.cluster, copied.ref = w.history.cluster, w.history.ref
+	w.record("branch %s %d", clone, copied.number)
+	w.histories = append(w.histories, copied)
 }
 
 func (w *world) signalMembers(name string, signal syscall.Signal) {
