@@ -35,7 +35,7 @@ func TestKilledRotationFinishes(t *testing.T) {
 	} {
 		t.Run(change.name, func(t *testing.T) {
 			t.Parallel()
-			killInLanes(t, sample.Pick(61, 1), func(t *testing.T) func(int) string {
+			killInLanes(t, sample.Pick(59, 1), func(t *testing.T) func(int) string {
 				// Every restart adds files, and so steps. Each step therefore gets a new cluster.
 				return func(n int) (before string) {
 					t.Run(fmt.Sprint("step", n), func(t *testing.T) { before = newRotating(t, change).killAt(n) })
