@@ -1,3 +1,3 @@
 // Package chart tests the templates of the Helm chart without a Kubernetes cluster. TestHelm in
-// test/e2e runs the chart on a node.
+// test/e2e/packages runs the chart on a node.
 package chart
