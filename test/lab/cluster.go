@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/v3"
@@ -61,6 +62,7 @@ type cluster struct {
 	kind    server
 	fell    func(m *member, exit error, excused bool) // is told of each member that ended by itself
 	started int                                       // members ever made
+	admin   atomic.Pointer[adminIdentity]             // of the laboratory's clients and commands under `holdfast server`
 
 	mu      sync.Mutex
 	members []*member
@@ -81,6 +83,7 @@ func newCluster(scope *testkit.Scope, dir string, size int, kind server, n *netw
 				h.Env = []string{"HOLDFAST_LAB_PLANT=" + plant}
 			}
 		})
+		c.hosts.Dir = dir // the only directory that a member from the image can see
 	}); err != nil {
 		return c, err
 	}

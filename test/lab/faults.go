@@ -43,8 +43,9 @@ type incident struct {
 	*injector
 	rng    *rand.Rand
 	length time.Duration
-	main   bool // not in the middle of another
-	missed bool // it found nobody to hit
+	main   bool    // not in the middle of another
+	missed bool    // it found nobody to hit
+	spared *member // it must not claim this member
 	words  []string
 }
 
@@ -86,13 +87,16 @@ func (j *injector) one(ctx context.Context, kind string, seed uint64, length tim
 		"site-leader": i.loseLeaderSite, "site-other": i.loseOtherSite,
 		"disk-full": i.diskFull, "disk-slow": i.diskSlow, "disk-error": i.diskError,
 		"clock-step": i.clockStep, "clock-drift": i.clockDrift, "descriptors": i.noDescriptors,
-		"transfer": i.transfer, "replace": i.replace, "compact": i.compact, "poison": i.poison,
+		"transfer": i.transfer, "replace": i.replace, "compact": i.compact, "poison": i.poison, "rotate": i.rotate,
 	}[kind]
 	if do == nil {
 		return fmt.Errorf("no fault is called %q", kind)
 	}
 	if delaysRenewals(kind, j.lab.o.members) {
 		defer j.interference.begin()()
+	}
+	if j.lab.o.soak && kind != "pause-one" {
+		i.spared = j.c.inSlot(survivor)
 	}
 	j.lab.noteFault(kind)
 	began := time.Now()
@@ -120,7 +124,7 @@ func (i *incident) claim(n int, first ...*member) (got []*member) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for _, m := range append(first, all...) {
-		if m != nil && len(got) < n && !i.claimed[m] {
+		if m != nil && m != i.spared && len(got) < n && !i.claimed[m] {
 			i.claimed[m] = true
 			got = append(got, m)
 		}

@@ -47,6 +47,7 @@ type result struct {
 	Elections map[string]int `json:"elections,omitempty"` // new terms by the faults that caused them, with -elections or a fleet
 
 	Fleet *fleetResult `json:"fleet,omitempty"`
+	Soak  *soakResult  `json:"soak,omitempty"`
 }
 
 // fleetResult is what the fleet has done.

@@ -134,6 +134,9 @@ func (o options) runServers(ctx context.Context) error {
 		}
 	}
 	sideBySide(os.Stdout, results)
+	if r := results[0]; r.Soak != nil && !r.bad() {
+		r.soakFigure(figures)
+	}
 	if o.sites > 1 {
 		siteFigures(figures, results)
 	}
@@ -214,6 +217,9 @@ func (o options) faultsToInject() ([]fault, error) {
 	if o.each > 0 {
 		return planEach(o.seed, kinds, o.each, o.lasting), nil
 	}
+	if o.soak {
+		return planSoak(o.seed, kinds, o.length), nil
+	}
 	return plan(o.seed, kinds, o.length), nil
 }
 
@@ -236,16 +242,16 @@ func (o options) plan() ([]fault, error) {
 func (o options) one(ctx context.Context, schedule []fault) (r result, err error) {
 	scope := new(testkit.Scope)
 	defer func() { err = errors.Join(err, scope.Close()) }()
-	var kind server
-	var program string
-	if err := scope.Try(func() { kind, program = o.build(scope) }); err != nil {
-		return result{}, err
-	}
 	dir, err := filepath.Abs(filepath.Join(o.out, o.server))
 	if err != nil {
 		return result{}, err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return result{}, err
+	}
+	var kind server
+	var program string
+	if err := scope.Try(func() { kind, program = o.build(scope, dir) }); err != nil {
 		return result{}, err
 	}
 	slots := o.members
@@ -311,6 +317,11 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 		}
 		lab.result.Fleet = &fleetResult{Clients: o.fleet, Connections: min(o.fleet, o.fleetConnections), Counts: map[string]int{}}
 	}
+	if o.soak {
+		if err := lab.startSoak(running, &tended); err != nil {
+			return lab.result, fmt.Errorf("starting the soak: %w", err)
+		}
+	}
 	err = lab.run(rounds)
 	if errors.Is(context.Cause(rounds), errFound) {
 		err = nil
@@ -321,11 +332,17 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 			lab.checkCounts(ctx)
 		}
 	}
+	if lab.soak != nil && err == nil {
+		err = lab.soak.finish(ctx)
+	}
 	lab.result.Seconds = time.Since(began).Seconds()
 	lab.result.Replaced = int(lab.faults.replaced.Load())
 	lab.result.Resets = int(lab.faults.resets.Load())
 	lab.result.Killed, lab.result.Frozen, lab.result.Isolated = lab.rec.result(killed), lab.rec.result(frozen), lab.rec.result(isolated)
 	lab.result.PowerCuts, lab.result.LostFiles, lab.result.LostNames = lab.faults.cuts, lab.faults.loss.Files, lab.faults.loss.Names
+	if lab.result.revokedNothing() {
+		lab.result.Undecided = append(lab.result.Undecided, "no certificate could be revoked")
+	}
 	if o.each > 0 {
 		lab.result.Undecided = append(lab.result.Undecided, lab.omissions()...)
 	}
@@ -373,8 +390,11 @@ func (lab *laboratory) say(format string, args ...any) {
 	fmt.Printf("%s  %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
-// build returns the selected server and its description.
-func (o options) build(t testkit.TB) (server, string) {
+// build returns the selected server and its description. The members' files will be in dir.
+func (o options) build(t testkit.TB, dir string) (server, string) {
+	if o.server == "image" {
+		return native{binary: imageProgram(t, dir), soak: o.soak}, "holdfast server from the image"
+	}
 	if o.server == "etcd" {
 		binary := clustertest.EtcdProgram(t, "etcd")
 		version, err := testkit.Output(exec.Command(binary, "--version"))
@@ -389,7 +409,7 @@ func (o options) build(t testkit.TB) (server, string) {
 		return native{binary: clustertest.Release(t, commit)}, "holdfast server " + commit
 	}
 	if o.server != "holdfast" && o.server != "holdfast-etcd" && o.server != "mixed" {
-		t.Fatalf("-server %s: holdfast, holdfast-etcd, etcd, release or mixed", o.server)
+		t.Fatalf("-server %s: holdfast, holdfast-etcd, etcd, release, mixed or image", o.server)
 	}
 	if o.binary == "" {
 		o.binary = clustertest.LabBinary(t)
@@ -398,7 +418,7 @@ func (o options) build(t testkit.TB) (server, string) {
 	testkit.Check(t, err)
 	switch o.server {
 	case "holdfast":
-		return native{binary: binary}, "holdfast server"
+		return native{binary: binary, soak: o.soak}, "holdfast server"
 	case "mixed":
 		return native{binary: binary, released: clustertest.Release(t, release)}, "holdfast server, mixed with " + release
 	}

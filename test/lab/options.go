@@ -16,7 +16,7 @@ type options struct {
 	members, sites, clients, elections, each                    int
 	length, round, pause, roundTrip, lasting                    time.Duration
 	seed                                                        uint64
-	keep, clean, list                                           bool
+	keep, clean, list, soak                                     bool
 	fleet, fleetConnections                                     int
 	deleteKeys, snapshotMB, latencySamples                      int
 }
@@ -26,14 +26,14 @@ func parse(args []string) (options, error) {
 	var o options
 	f := flag.NewFlagSet("lab", flag.ExitOnError)
 	f.StringVar(&o.run, "run", "", "a predefined run, which takes no other flag: "+strings.Join(runNames(), ", "))
-	f.StringVar(&o.servers, "server", "holdfast", "what to run, one after the other under the same schedule: holdfast (`holdfast server`), holdfast-etcd (`holdfast etcd` with TLS), etcd (the real one), release (`holdfast server` of the last release), mixed (members of both versions)")
+	f.StringVar(&o.servers, "server", "holdfast", "what to run, one after the other under the same schedule: holdfast (`holdfast server`), holdfast-etcd (`holdfast etcd` with TLS), etcd (the real one), release (`holdfast server` of the last release), mixed (members of both versions), image (`holdfast server` from the image in HOLDFAST_PACKAGES)")
 	f.StringVar(&o.binary, "binary", "", "the holdfast binary (default: a laboratory build of this checkout)")
 	f.IntVar(&o.members, "members", 3, "members: 1, 3, 5 or 7")
 	f.IntVar(&o.sites, "sites", 1, "sites over which the members are spread: 1, or from 3 to the number of members")
 	f.DurationVar(&o.roundTrip, "round-trip", 80*time.Millisecond, "round-trip time between sites")
 	f.IntVar(&o.latencySamples, "latency-samples", 100, "requests of each kind whose latency is measured with -sites")
 	f.IntVar(&o.clients, "clients", 12, "clients, beside watchers and what asks Consul's API")
-	f.IntVar(&o.fleet, "fleet", 2000, "clients that list and watch one prefix, and reconnect after every fault; the default is 0 with -elections, a release or etcd")
+	f.IntVar(&o.fleet, "fleet", 2000, "clients that list and watch one prefix, and reconnect after every fault; the default is 0 with -elections, a release, the image or etcd")
 	f.IntVar(&o.fleetConnections, "fleet-connections", 500, "most connections that the clients of the fleet share")
 	f.IntVar(&o.elections, "elections", 0, "compare the elections of preview 3 and this checkout in so many cycles of link faults; replaces -server, -for, -faults and -schedule")
 	f.DurationVar(&o.pause, "pause", 15*time.Millisecond, "pause of a client between two requests")
@@ -49,6 +49,7 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.plant, "plant", "", "a bug that the laboratory build is to have (see internal/base/faultinject); the run passes only if it finds the bug, or survives poison")
 	f.StringVar(&o.out, "out", "", "directory for logs, schedules, histories (default: a new one, which is removed if the run passes)")
 	f.StringVar(&o.json, "json", "", "file for the figures as JSON")
+	f.BoolVar(&o.soak, "soak", false, "add backups, rotations and large values to a few mild faults, and judge the growth of resources and a restore")
 	f.BoolVar(&o.keep, "keep", false, "keep the logs and every history, also good ones")
 	f.BoolVar(&o.clean, "clean", false, "remove namespaces, interfaces and mounts of laboratories that were killed, and end")
 	f.BoolVar(&o.list, "list", false, "list the kinds of faults, and end")
@@ -103,6 +104,8 @@ func (o options) validate() error {
 		return errors.New("-elections runs without a fleet; omit -fleet")
 	case o.each < 0 || o.lasting < 0:
 		return errors.New("-each and -lasting must not be negative")
+	case o.soak && (o.members != soakSize || o.servers != "holdfast" && o.servers != "image"):
+		return errors.New("-soak needs 3 members, and -server holdfast or image")
 	case o.lasting > 0 && o.each == 0:
 		return errors.New("-lasting needs -each")
 	}

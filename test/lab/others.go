@@ -272,13 +272,23 @@ func (c *consulClient) session(ctx context.Context) {
 	}
 }
 
+// attemptedRevocations counts the calls of revoke.
+const attemptedRevocations = "attempted revocations"
+
+// revokedNothing reports whether so many revocations have failed that faults cannot be the reason.
+func (r *result) revokedNothing() bool {
+	return r.Judged[attemptedRevocations] >= 10 && r.Judged["revocations"] == 0
+}
+
 // revoke makes a certificate, asks all members by it, revokes it, and goes on asking: nothing is to be answered any more.
 // What is asked is linearizable: a member that hears nobody cannot know, and has to refuse.
 func (lab *laboratory) revoke(ctx context.Context, h native, name string) []revoked {
 	dir := filepath.Join(lab.c.dir, name)
 	defer os.RemoveAll(dir)
+	lab.tally(attemptedRevocations, 1)
 	if _, err := h.run(ctx, lab.c, "ca", "issue", "admin", "--name", name, "--out", dir); err != nil {
-		return nil // nobody leads just now
+		lab.say("%s has no certificate to revoke: %s", name, lastLine(err))
+		return nil // perhaps nobody leads just now
 	}
 	conf, err := loadIdentity(dir)
 	if err != nil {
@@ -306,6 +316,7 @@ func (lab *laboratory) revoke(ctx context.Context, h native, name string) []revo
 	_, err = h.run(context.WithoutCancel(ctx), lab.c, "ca", "revoke", "admin", "--name", name)
 	outcome := history.Answered
 	if err != nil {
+		lab.say("the revocation of %s has an unknown outcome: %s", name, lastLine(err))
 		outcome = history.Unknown
 	}
 	rec.Revoked(number, lab.l.tape.now(), outcome)
@@ -314,6 +325,12 @@ func (lab *laboratory) revoke(ctx context.Context, h native, name string) []revo
 	rest()
 	work.Wait()
 	return []revoked{{name, conf}}
+}
+
+// lastLine returns the end of a failed command's output.
+func lastLine(err error) string {
+	text := strings.TrimSpace(err.Error())
+	return text[strings.LastIndexByte(text, '\n')+1:]
 }
 
 // askOn reads and writes until ctx is done.

@@ -28,6 +28,7 @@ type laboratory struct {
 	watchers []*watcher
 	faults   *injector
 	fleet    *fleetProcess // nil without a fleet
+	soak     *soak         // nil without -soak
 	terms    termLedger
 	values   largeValues
 	schedule []fault
@@ -196,6 +197,9 @@ func (lab *laboratory) load(ctx context.Context) (stop func()) {
 	if lab.o.judgesLiveness() && lab.o.elections == 0 { // both builds of a comparison have the same load
 		lab.probeMembers(clients, &working)
 		lab.holdLeases(clients, &working)
+	}
+	if lab.soak != nil {
+		lab.soak.load(clients, &working)
 	}
 	if lab.fleet != nil {
 		lab.changeRarely(clients, &working)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -24,13 +25,14 @@ func runs() []run {
 		longFaults = "-faults cut-long,large,kill-snapshot"
 		sites      = "-members 7 -sites 3 "
 		kills      = "-server holdfast-etcd -fleet 0 "
+		soaking    = "-soak -server image -clients 6 -pause 30ms "
 	)
 	planted := []string{
 		"-plant skip-sync -fleet 0 -for 1m -round 3s -faults power-all",
 		"-plant local-read -fleet 0 -for 1m -round 3s -faults cut-leader",
 		"-plant drop-event -fleet 0 -for 1m -round 3s -faults compact",
 		"-plant repropose -fleet 0 -for 2m -round 8s -faults reset-all,kill-leader",
-		"-plant poison -fleet 0 -each 1 -lasting 1s -faults poison,kill-all",
+		"-plant poison -fleet 0 -each 2 -lasting 1s -faults poison,kill-all",
 	}
 	elections := []string{"-elections 1"}
 	return []run{
@@ -67,6 +69,13 @@ func runs() []run {
 				kills + "-each 14 -faults kill-snapshot -snapshot-mb 30",
 				kills + "-each 30 -faults pause-leader",
 			},
+		},
+		{
+			name: "soak",
+			gate: []string{soaking + "-each 1 -lasting 3s -round 20s"},
+			// One long step finds slower leaks than several short ones.
+			full:      []string{soaking + "-keep -round 1m -for " + cmp.Or(sample.Duration(), 2*time.Hour).String()},
+			openEnded: true,
 		},
 		{name: "planted", gate: planted, full: planted},
 		{name: "elections", gate: elections, full: elections},

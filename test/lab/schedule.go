@@ -88,6 +88,7 @@ func traits() []trait {
 		{"large-snapshot", "a follower receives a snapshot of -snapshot-mb over a link of 5 MB/s", 0, 0, 1, 3, false},
 		{"large-delete", "one request deletes -delete-keys keys", 0, 0, 1, 1, false},
 		{"compact", "everything but the last thousand revisions is compacted, members are defragmented", 0, 1 * s, 4, 1, true},
+		{"rotate", "with -soak, the next of six kinds of keys is rotated", 0, 0, 4, 1, false},
 		{"poison", "with -plant poison, each member receives a write that panics when it is applied", 0, 0, 4, 1, false},
 	}
 }
@@ -102,6 +103,10 @@ func isLong(kind string) bool {
 func (o options) allows(t trait) bool {
 	switch {
 	case o.members < t.size:
+		return false
+	case o.soak:
+		return slices.Contains([]string{"kill-one", "restart", "pause-one", "transfer", "compact", "rotate"}, t.kind)
+	case t.kind == "rotate":
 		return false
 	case strings.HasPrefix(t.kind, "clock-"), t.kind == "kill-snapshot": // they need Holdfast's hooks or its log
 		return !slices.Contains(o.serverNames(), "etcd")
@@ -194,6 +199,20 @@ func planEach(seed uint64, kinds []trait, times int, lasting time.Duration) (fau
 			}
 			faults = append(faults, f)
 			at += f.For + aftermath
+		}
+	}
+	return faults
+}
+
+// planSoak returns a schedule with a fault about every 20 s. It has each kind in turn, so that all
+// parts of the run are alike.
+func planSoak(seed uint64, kinds []trait, length time.Duration) (faults []fault) {
+	rng := rand.New(rand.NewPCG(seed, 0x50a))
+	for at := time.Second; at < length && len(kinds) > 0; {
+		for _, n := range rng.Perm(len(kinds)) {
+			f := fault{At: at, Kind: kinds[n].kind, For: between(rng, kinds[n]), Seed: rng.Uint64()}
+			faults = append(faults, f)
+			at += f.For + 12*time.Second + time.Duration(rng.Int64N(int64(12*time.Second)))
 		}
 	}
 	return faults

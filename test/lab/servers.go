@@ -41,6 +41,7 @@ func dial(endpoint string, conf *tls.Config) (*clientv3.Client, error) {
 type native struct {
 	binary   string
 	released string // the other binary of a mixed cluster, or empty
+	soak     bool
 }
 
 // binaryFor selects the binary of a new member. In a mixed cluster, the release runs the first
@@ -60,28 +61,26 @@ func (h native) binaryFor(members []*member) string {
 }
 
 func (h native) layOut(t testkit.TB, _ *network, configure func(*clustertest.Host)) *clustertest.Cluster {
-	config := filepath.Join(testkit.TempDir(t), "server.yaml")
-	testkit.Check(t, os.WriteFile(config, []byte("raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\n"), 0o600))
 	return clustertest.New(t, clustertest.Server, 0, configure, func(m *clustertest.Host) {
-		m.Flags = []string{"--config", config}
+		m.Flags = []string{"--config", "server.yaml"}
 	})
 }
 
 func (h native) found(ctx context.Context, c *cluster) error {
+	config := "raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\n"
+	if h.soak {
+		config = "web: {pprof: true}\n" // all other settings are the defaults
+	}
+	if err := os.WriteFile(c.hosts.Path("server.yaml"), []byte(config), 0o600); err != nil {
+		return err
+	}
+
 	first := c.all()[0]
 	if err := c.up(first); err != nil {
 		return err
 	}
-	identity := filepath.Join(c.dir, "admin")
-	err := testkit.PollSlowly(ctx, time.Minute, func() error {
-		_, err := first.Run("ca", "issue", "admin", "--name", "laboratory", "--out", identity, "--endpoints", first.URL(clustertest.Client))
-		return err
-	})
-	if err != nil {
+	if err := h.renewAdmin(ctx, c, "laboratory"); err != nil {
 		return fmt.Errorf("%w\n%s", err, tail(first.log))
-	}
-	if c.tls, err = loadIdentity(identity); err != nil {
-		return err
 	}
 	if err := c.ready(ctx, first, time.Minute); err != nil {
 		return err
@@ -94,13 +93,39 @@ func (h native) found(ctx context.Context, c *cluster) error {
 	return nil
 }
 
+// adminIdentity is the laboratory's own certificate.
+type adminIdentity struct {
+	identity
+	certificate *tls.Certificate
+}
+
+// renewAdmin issues a certificate, which all later commands and connections of the laboratory use.
+func (h native) renewAdmin(ctx context.Context, c *cluster, name string) error {
+	id, err := h.issue(ctx, c, name)
+	if err != nil {
+		return err
+	}
+	conf, err := testca.LoadTLS(id.CA, id.Cert, id.Key)
+	if err != nil {
+		return err
+	}
+
+	c.admin.Store(&adminIdentity{id, &conf.Certificates[0]})
+	if c.tls == nil {
+		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c.admin.Load().certificate, nil }
+		c.tls = conf
+	}
+	return nil
+}
+
 // run runs a command against any member, with the laboratory's own admin certificate. It must not
 // use the client context of a member's host: removing that member revokes the context's certificate.
 func (h native) run(ctx context.Context, c *cluster, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, h.binary, append(args, "--endpoints", strings.Join(c.endpoints(), ","), "--cacert", "ca.pem", "--cert", "cert.pem", "--key", "key.pem")...)
-	cmd.Dir = filepath.Join(c.dir, "admin")
+	id := c.admin.Load()
+	cmd := exec.CommandContext(ctx, h.binary, append(args, "--endpoints", strings.Join(c.endpoints(), ","), "--cacert", id.CA, "--client-cert", id.Cert, "--client-key", id.Key)...)
+	cmd.Dir = filepath.Dir(id.Cert)
 	cmd.Env = append(clustertest.Environment(), "HOME="+cmd.Dir)
 	return testkit.Output(cmd)
 }
@@ -110,7 +135,7 @@ func loadIdentity(dir string) (*tls.Config, error) {
 	return testca.LoadTLS(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
 }
 
-// issue uses the client context of the first member's host, so it must precede all faults.
+// issue uses the client context of the first member's host, so it must precede its replacement.
 func (h native) issue(ctx context.Context, c *cluster, name string) (identity, error) {
 	first, dir := c.all()[0], filepath.Join(c.dir, name)
 	err := testkit.PollSlowly(ctx, time.Minute, func() error {

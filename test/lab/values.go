@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -34,37 +35,37 @@ func (lab *laboratory) writeValues(ctx context.Context, work *sync.WaitGroup) {
 	c := lab.l.client()
 	work.Go(func() {
 		old := clientv3.OpDelete(valuePrefix(0), clientv3.WithRange(valuePrefix(lab.l.round-1)))
-		c.commitAnywhere(ctx, old) // if this fails, the next round deletes them
+		_ = c.commitAnywhere(ctx, old) // if this fails, the next round deletes them
 		for ; ctx.Err() == nil; wait(ctx, 200*time.Millisecond) {
-			lab.writeValue(ctx, c, 2100+c.rng.IntN(6000))
+			_ = lab.writeValue(ctx, c, 2100+c.rng.IntN(6000)) // faults make it fail
 		}
 	})
 }
 
-// writeValue writes a new key with a value that does not compress, and reports whether the write was
-// acknowledged.
-func (lab *laboratory) writeValue(ctx context.Context, c *client, size int) bool {
+// writeValue writes a new key with a value that does not compress.
+func (lab *laboratory) writeValue(ctx context.Context, c *client, size int) error {
 	key, value := valuePrefix(lab.l.round)+lab.l.unique(), randomValue(size)
 	acknowledge := lab.values.current.Put(key, value)
-	if !c.commitAnywhere(ctx, clientv3.OpPut(key, value)) {
-		return false
+	if err := c.commitAnywhere(ctx, clientv3.OpPut(key, value)); err != nil {
+		return err
 	}
 	acknowledge()
 	lab.values.written.Add(int64(size))
-	return true
+	return nil
 }
 
-// commitAnywhere sends a change of ballast to a random member once, and reports whether it was
-// acknowledged.
-func (c *client) commitAnywhere(ctx context.Context, op clientv3.Op) bool {
+// commitAnywhere sends a change of ballast to a random member once.
+func (c *client) commitAnywhere(ctx context.Context, op clientv3.Op) error {
 	members := c.l.c.all()
 	slot := members[c.rng.IntN(len(members))].slot
 	conn, err := c.l.connection(slot, c.id)
 	if err != nil {
-		return false
+		return err
 	}
-	_, outcome := c.commitBallast(ctx, slot, conn, opTimeout, []clientv3.Op{op})
-	return outcome == history.Answered
+	if _, outcome := c.commitBallast(ctx, slot, conn, opTimeout, []clientv3.Op{op}); outcome != history.Answered {
+		return errors.New(c.why)
+	}
+	return nil
 }
 
 // checkValues reads the large values from every member, and compares them with their ledgers.
