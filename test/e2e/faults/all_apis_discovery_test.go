@@ -19,19 +19,16 @@ import (
 
 // discoveryLoads are those that speak Consul.
 type discoveryLoads struct {
-	h         *allAPIs
-	pairs     *testkit.Ledger
-	sessions  *testkit.Ledger
-	locks     *testkit.Ledger            // key -> session that holds it
-	nodes     map[string]*testkit.Ledger // node -> service -> what was said of it
-	holder    string                     // session of locks
-	contender [2]string                  // sessions that want the same lock
-	inside    atomic.Int32               // who says that it holds it
-	counted   atomic.Int64               // acknowledged increments under that lock
-	beating   string                     // session with a TTL that is renewed
-	lost      atomic.Bool                // it ended all the same
-	silent    string                     // session with a TTL that nobody renews
-	services  *task
+	h        *allAPIs
+	pairs    *testkit.Ledger
+	sessions *testkit.Ledger
+	locks    *testkit.Ledger            // key -> session that holds it
+	nodes    map[string]*testkit.Ledger // node -> service -> what was said of it
+	holder   string                     // session of locks
+	beating  string                     // session with a TTL that is renewed
+	lost     atomic.Bool                // it ended all the same
+	silent   string                     // session with a TTL that nobody renews
+	services *task
 }
 
 // outside is a node that nobody runs: what is registered for it lives until it is deregistered.
@@ -51,7 +48,6 @@ func newDiscoveryLoads(h *allAPIs) *discoveryLoads {
 	_, err := h.onConsul(ctx, 0, http.MethodPut, "/v1/catalog/register", map[string]any{"Node": outside, "Address": "192.0.2.1"}, nil)
 	testkit.Check(t, err)
 	d.holder = d.mustSession(ctx, "holder", "")
-	d.contender = [2]string{d.mustSession(ctx, "contender", ""), d.mustSession(ctx, "contender", "")}
 	d.beating, d.silent = d.mustSession(ctx, "beating", "10s"), d.mustSession(ctx, "silent", "10s")
 	var ok bool
 	_, err = h.onConsul(ctx, 0, http.MethodPut, "/v1/kv/silent/"+h.mark+"?acquire="+d.silent, "v-"+h.mark, &ok)
@@ -86,8 +82,6 @@ func (d *discoveryLoads) loads() []*task {
 	return []*task{
 		{name: "consul kv", pause: 3 * time.Millisecond, step: d.pair, verify: d.verifyPairs},
 		{name: "consul lock", pause: 5 * time.Millisecond, step: d.lock, verify: d.verifyLocks},
-		{name: "contended lock", pause: 5 * time.Millisecond, step: d.contend(0), verify: d.verifyCount},
-		{name: "contended lock", pause: 5 * time.Millisecond, step: d.contend(1), verify: d.verifyCount},
 		{name: "sessions", pause: 5 * time.Millisecond, step: d.session, verify: d.verifySessions},
 		d.services,
 	}
@@ -143,67 +137,6 @@ func (d *discoveryLoads) get(ctx context.Context, member int, key string) (*kvEn
 		return nil, errors.Join(err, fmt.Errorf("%d pairs of %s", len(all), key))
 	}
 	return &all[0], nil
-}
-
-// contend is one of two that want the same lock, and count under it: nobody else may have counted meanwhile.
-func (d *discoveryLoads) contend(me int) func(context.Context, int) error {
-	mine := d.contender[me]
-	lock, count := "hot/"+d.h.mark, "count/"+d.h.mark
-	return func(ctx context.Context, n int) error {
-		member := n % clusterSize
-		var ok bool
-		if _, err := d.h.onConsul(ctx, member, http.MethodPut, "/v1/kv/"+lock+"?acquire="+mine, mine, &ok); err != nil {
-			return err // it may hold it now: then the next acquire says so
-		}
-		if !ok {
-			return nil // the other one has it
-		}
-		if !d.inside.CompareAndSwap(0, 1) {
-			d.h.T.Error("two sessions hold the same lock")
-		}
-		defer d.inside.Store(0)
-		for try := range 60 { // until it is known whether the count was written; nobody else may write it meanwhile
-			done, err := d.count(ctx, (member+try)%clusterSize, count)
-			if done {
-				break
-			}
-			if ctx.Err() != nil || try == 59 {
-				return err
-			}
-			fixture.Wait(ctx, 100*time.Millisecond)
-		}
-		d.inside.Store(0)
-		_, err := d.h.onConsul(ctx, member, http.MethodPut, "/v1/kv/"+lock+"?release="+mine, "", nil)
-		return err
-	}
-}
-
-// count brings the count to one more than was acknowledged before.
-func (d *discoveryLoads) count(ctx context.Context, member int, key string) (done bool, err error) {
-	want := d.counted.Load() + 1
-	entry, err := d.get(ctx, member, key)
-	if err != nil {
-		return false, err
-	}
-	now, index := int64(0), uint64(0)
-	if entry != nil {
-		index = entry.ModifyIndex
-		now, _ = strconv.ParseInt(string(entry.Value), 10, 64)
-	}
-	switch now {
-	case want: // a try without an answer was done
-		d.counted.Store(want)
-		return true, nil
-	case want - 1:
-	default:
-		d.h.T.Errorf("the count is %d, want %d", now, want-1)
-	}
-	var ok bool
-	if _, err := d.h.onConsul(ctx, member, http.MethodPut, fmt.Sprintf("/v1/kv/%s?cas=%d", key, index), strconv.FormatInt(want, 10), &ok); err != nil || !ok {
-		return false, errors.Join(err, errors.New("an earlier try came first")) // the next one sees it
-	}
-	d.counted.Store(want)
-	return true, nil
 }
 
 // session makes sessions; every third is destroyed in the next step.
@@ -354,20 +287,11 @@ func (d *discoveryLoads) verifyLocks(t testing.TB, ctx context.Context, who int)
 	}
 }
 
-func (d *discoveryLoads) verifyCount(t testing.TB, ctx context.Context, who int) {
-	e, err := d.get(ctx, who, "count/"+d.h.mark)
-	testkit.Check(t, err)
-	last := strconv.FormatInt(d.counted.Load()+1, 10) // sent, without an answer
-	if e == nil || string(e.Value) != strconv.FormatInt(d.counted.Load(), 10) && string(e.Value) != last {
-		t.Errorf("the count on member %d is %+v, and %d were acknowledged", who, e, d.counted.Load())
-	}
-}
-
 func (d *discoveryLoads) verifySessions(t testing.TB, ctx context.Context, who int) {
 	var all []struct{ ID, Name, Node string }
 	_, err := d.h.onConsul(ctx, who, http.MethodGet, "/v1/session/node/"+outside, nil, &all)
 	testkit.Check(t, err)
-	own := map[string]bool{d.holder: true, d.contender[0]: true, d.contender[1]: true, d.beating: true, d.silent: true}
+	own := map[string]bool{d.holder: true, d.beating: true, d.silent: true}
 	have := map[string]string{}
 	for _, s := range all {
 		name := strings.TrimSuffix(s.Name, "-"+d.h.mark)

@@ -66,7 +66,7 @@ func (h *allAPIs) runCommand(args ...string) (string, error) {
 }
 
 // killOthers kills the agent and the plugin in the middle of what goes through them.
-func (h *allAPIs) killOthers(int) {
+func (h *allAPIs) killOthers() {
 	h.T.Helper()
 	h.progress(h.discovery.services, 6, "before the agent was killed")
 	h.agent.Kill()

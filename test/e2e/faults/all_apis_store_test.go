@@ -23,7 +23,6 @@ import (
 type storeLoads struct {
 	h       *allAPIs
 	cl      *clientv3.Client
-	puts    *testkit.Ledger
 	txns    *testkit.Ledger
 	leases  *testkit.Ledger // lease id -> key that hangs on it
 	users   *testkit.Ledger
@@ -39,7 +38,7 @@ type storeLoads struct {
 }
 
 func newStoreLoads(h *allAPIs) *storeLoads {
-	s := &storeLoads{h: h, cl: h.Dial(), puts: new(testkit.Ledger), txns: new(testkit.Ledger), leases: new(testkit.Ledger), users: new(testkit.Ledger), secrets: new(testkit.Ledger), seen: map[string]int{}}
+	s := &storeLoads{h: h, cl: h.Dial(), txns: new(testkit.Ledger), leases: new(testkit.Ledger), users: new(testkit.Ledger), secrets: new(testkit.Ledger), seen: map[string]int{}}
 	ctx, cancel := context.WithTimeout(h.T.Context(), 30*time.Second)
 	defer cancel()
 	for _, name := range []string{"root", "reader-" + h.mark} {
@@ -65,18 +64,11 @@ func newStoreLoads(h *allAPIs) *storeLoads {
 
 func (s *storeLoads) loads() []*task {
 	return []*task{
-		{name: "etcd put", pause: 2 * time.Millisecond, step: s.put, verify: s.verifyPuts},
 		{name: "etcd txn", pause: 2 * time.Millisecond, step: s.txn, verify: s.verifyTxns},
 		{name: "etcd lease", pause: 5 * time.Millisecond, step: s.lease, verify: s.verifyLeases},
 		{name: "etcd users", pause: 20 * time.Millisecond, step: s.user, verify: s.verifyUsers},
 		{name: "encrypted put", pause: 2 * time.Millisecond, step: s.secret, verify: s.verifySecrets},
 	}
-}
-
-func (s *storeLoads) put(ctx context.Context, n int) error {
-	key, value := fmt.Sprintf("put/%s/%08d", s.h.mark, n), fmt.Sprintf("v-%s-%d", s.h.mark, n)
-	_, err := s.cl.Put(ctx, key, value)
-	return s.puts.Wrote(key, value, err)
 }
 
 func (s *storeLoads) txn(ctx context.Context, n int) error {
@@ -206,10 +198,6 @@ func (s *storeLoads) keys(t testing.TB, ctx context.Context, who int, prefix str
 	return have
 }
 
-func (s *storeLoads) verifyPuts(t testing.TB, ctx context.Context, who int) {
-	fixture.CheckLedger(t, fmt.Sprintf("etcd put, member %d", who), s.puts, s.keys(t, ctx, who, "put/"))
-}
-
 func (s *storeLoads) verifyTxns(t testing.TB, ctx context.Context, who int) {
 	have := s.keys(t, ctx, who, "txn/")
 	fixture.CheckLedger(t, fmt.Sprintf("etcd txn, member %d", who), s.txns, have)
@@ -306,7 +294,7 @@ func (s *storeLoads) verifySecrets(t testing.TB, ctx context.Context, who int) {
 
 // emptied notes that an etcd client has deleted everything.
 func (s *storeLoads) emptied(revision int64) {
-	for _, l := range []*testkit.Ledger{s.puts, s.txns, s.secrets} {
+	for _, l := range []*testkit.Ledger{s.txns, s.secrets} {
 		l.Clear()
 	}
 	s.mu.Lock()

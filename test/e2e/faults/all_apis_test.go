@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,23 +20,20 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/sample"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/e2e/fixture"
 )
 
-// TestAllAPIsSurviveKillsAndLeakNoSecret uses all interfaces of one cluster of three members at the same time, and kills members while each of them is in use. Then it checks
-// that no acknowledged write is lost or doubled, that the members are equal in every space, that deletes and compactions of etcd clients affect
-// only etcd's space, that a member that was away catches up, and that no data is readable on a disk, in a log or in a support bundle. HOLDFAST_ROUNDS is the number of
-// rounds. In each round a member is killed once for every interface.
+// TestAllAPIsSurviveKillsAndLeakNoSecret uses all interfaces of one cluster at the same time. In each
+// round, it kills a member once for every interface. Then it checks that no acknowledged write is lost
+// or doubled, that the members are equal in every keyspace, that deletions and compactions by etcd's
+// clients affect only etcd's keyspace, and that a member that was away catches up. Finally, no data
+// may be readable on a disk, in a log, in a support bundle or in a packet.
+//
+// The laboratory checks puts and contended locks under more faults, so they have no load here.
 func TestAllAPIsSurviveKillsAndLeakNoSecret(t *testing.T) {
-	rounds := 1
-	if text := os.Getenv("HOLDFAST_ROUNDS"); text != "" {
-		var err error
-		rounds, err = strconv.Atoi(text)
-		testkit.Check(t, err)
-	} else if testing.Short() {
-		t.Skip("takes minutes; `make test-all-apis` runs it in full")
-	}
+	rounds := sample.Pick(1, 5)
 	h := startAllAPIs(t)
 	h.run()
 	for round := range rounds {
@@ -45,7 +41,7 @@ func TestAllAPIsSurviveKillsAndLeakNoSecret(t *testing.T) {
 			h.killDuring(l, (round+i)%2 == 0)
 		}
 		h.killDuringReencryption(round)
-		h.killOthers(round)
+		h.killOthers()
 		h.killAll()
 		for _, l := range h.loads {
 			h.progress(l, 3, "after all were killed at once")
@@ -63,7 +59,7 @@ func TestAllAPIsSurviveKillsAndLeakNoSecret(t *testing.T) {
 	}
 	givesNoCore(t, h.agent)
 	givesNoCore(t, h.plugin)
-	h.wireControl()
+	h.wire.control(h.Members[0].Port(clustertest.Client), h.controlText())
 	h.end()
 	h.canary()
 	for _, l := range h.loads {
@@ -97,7 +93,7 @@ type allAPIs struct {
 	store     *storeLoads
 	discovery *discoveryLoads
 	authority *authorityLoads
-	wire      *wire             // what passes between clients, members and the agent; nil: this process may not look
+	wire      *wire             // what passes between clients, members and the agent
 	secrets   map[string][]byte // what must be nowhere, by name
 	bundle    map[string][]byte // the files of a support bundle that was collected under load
 	keys      []string          // of the encryption configuration, oldest first
@@ -112,7 +108,7 @@ func startAllAPIs(t *testing.T) *allAPIs {
 	t.Helper()
 	h := &allAPIs{
 		TestCluster: fixture.WithClients(t, clustertest.New(t, clustertest.Server, clusterSize, clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS, clustertest.Gossip))), given: testkit.TempDir(t), down: -1,
-		mark: "canary" + fixture.RandomText(7), rng: rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 3)), secrets: map[string][]byte{},
+		mark: "canary" + fixture.RandomText(7), rng: fixture.Random(t), secrets: map[string][]byte{},
 		local: &http.Client{Timeout: 10 * time.Second},
 	}
 	testkit.Check(t, os.Mkdir(h.Path("tmp"), 0o700))

@@ -249,18 +249,11 @@ func keyForms() map[string][]byte {
 	}
 }
 
-// wireControl is the one needle that is sent in the clear, by the test itself.
-const (
-	wireControl = "the control"
-	controlText = "sent-in-the-clear-"
-)
+// wireControl names the one needle that is sent in the clear, by the test itself.
+const wireControl = "the control"
 
-// wireControl sends it: not the marker itself, which a log may quote.
-func (h *allAPIs) wireControl() {
-	if h.wire != nil {
-		h.wire.control(h.Members[0].Port(clustertest.Client), controlText+h.mark[6:])
-	}
-}
+// controlText returns that needle. It is not the marker itself, because a log may quote it.
+func (h *allAPIs) controlText() string { return "sent-in-the-clear-" + h.mark[6:] }
 
 // collectBundle collects a support bundle while requests with the marker in their keys are in progress.
 func (h *allAPIs) collectBundle() {
@@ -284,9 +277,7 @@ func (h *allAPIs) canary() {
 	for name, b := range h.secrets {
 		maps.Copy(needles, formsOf(name, b))
 	}
-	if h.wire != nil {
-		needles[wireControl] = []byte(controlText + h.mark[6:])
-	}
+	needles[wireControl] = []byte(h.controlText())
 	files, size, hits := 0, int64(0), 0
 	search := func(where string, data []byte, more map[string][]byte) {
 		for _, set := range []map[string][]byte{needles, more} {
@@ -325,22 +316,19 @@ func (h *allAPIs) canary() {
 		files, size = files+1, size+int64(len(data))
 		search(name+" of the support bundle", data, more)
 	}
-	packets, dropped := 0, 0
-	if h.wire != nil {
-		found, lost := h.wire.search(needles)
-		for what, n := range found {
-			if what == wireControl {
-				continue
-			}
-			hits++
-			t.Errorf("%s is readable on the wire, %d times", what, n)
+	found, dropped := h.wire.search(needles)
+	for what, n := range found {
+		if what == wireControl {
+			continue
 		}
-		if found[wireControl] != 1 {
-			t.Errorf("the capture contains the plaintext control %d times, want 1", found[wireControl])
-		}
-		packets, dropped = h.wire.packets, lost
-		t.Logf("captured %d packets with %d bytes", packets, h.wire.bytes)
+		hits++
+		t.Errorf("%s is readable on the wire, %d times", what, n)
 	}
+	if found[wireControl] != 1 {
+		t.Errorf("the capture contains the plaintext control %d times, want 1", found[wireControl])
+	}
+	packets := h.wire.packets
+	t.Logf("captured %d packets with %d bytes", packets, h.wire.bytes)
 	record.Target(t, "secret-leakage", packets > 0, "A search for %d secrets in %d files, %d logs and %s packets had %d matches. The capture dropped %s packets.",
 		len(h.secrets)+1, files, len(h.all), fixture.Thousands(packets), hits, fixture.Thousands(dropped))
 	t.Logf("searched %d files and %d logs, %d bytes, for %d forms of %d secrets: %d hits", files, len(h.all), size, len(needles), len(h.secrets)+1, hits)

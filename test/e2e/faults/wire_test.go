@@ -46,13 +46,12 @@ type wireRecord struct {
 
 func hostToNet(v uint16) uint16 { return v<<8 | v>>8 }
 
-// listenOnWire starts a capture; nil if this process may not.
+// listenOnWire starts a capture.
 func listenOnWire(t *testing.T, ports ...int) *wire {
 	t.Helper()
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(hostToNet(unix.ETH_P_IP)))
 	if errors.Is(err, unix.EPERM) {
-		t.Log("no packet capture: it needs root")
-		return nil
+		t.Fatal("capturing packets needs root")
 	}
 	testkit.Check(t, err)
 	lo, err := net.InterfaceByName("lo")
