@@ -65,8 +65,8 @@ test: build ## Run the package tests and a short test of each mode
 # docs/development/verify.md describes the next three targets. ONLY is a regular expression for the
 # names of checks, and LIST=1 lists the checks with the programs that they lack.
 VERIFY = $(GO) -C test build -o ../bin/verify ./verify && \
-	exec bin/verify -lane='$(LANE)' -only='$(value ONLY)' -list=$(or $(LIST),0)
-BUILD_UNLESS_LISTING := $(if $(LIST),,build)
+	exec bin/verify -lane='$(LANE)' -only='$(value ONLY)' -list=$(if $(filter 1,$(LIST)),1,0)
+BUILD_UNLESS_LISTING := $(if $(filter 1,$(LIST)),,build)
 
 test-suites: $(BUILD_UNLESS_LISTING) ## Run the short suites of CI
 	@$(VERIFY) suites
