@@ -23,6 +23,8 @@ type check struct {
 
 	// summary matches the line with which a program other than `go test -v` reports its result.
 	summary string
+	// summaryOptional means that the command repeats one case, which the program may not summarize.
+	summaryOptional bool
 	// inapplicable matches the tests that no installed program could keep from being skipped.
 	inapplicable string
 	// incomplete matches the text with which a program reports work that it has left out.

@@ -30,6 +30,7 @@ func readFound(root string, all []lane) ([]task, error) {
 			return nil, fmt.Errorf("%s:%d: a line must have the LANE/CHECK of a search, a space and a command", foundFile, i+1)
 		}
 		t.name = fmt.Sprintf("found-%d", i+1)
+		t.summaryOptional = t.summary != "" && !strings.HasSuffix(command, t.command)
 		t.command = command
 		tasks = append(tasks, t)
 	}

@@ -78,7 +78,7 @@ func (r *result) judge(exit error, output string) {
 		r.failure = "skipped " + firstFew(skipped)
 	case len(missed) > 0:
 		r.failure = "missed the guarantee " + firstFew(missed)
-	case r.evidence == "" || strings.Contains(output, "[no tests to run]"):
+	case r.evidence == "" && !r.summaryOptional, strings.Contains(output, "[no tests to run]"):
 		r.failure = "its output does not show that tests ran"
 	}
 }

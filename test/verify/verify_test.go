@@ -224,7 +224,7 @@ func TestFailureOfTheSearchFailsTheGateUntilItIsFixed(t *testing.T) {
 		gate: []check{{name: "good", command: pass}},
 		search: []check{{
 			name:      "seeds",
-			command:   `echo "  a_test.go:9: rerun: test -e bin/fixed; echo seed $HOLDFAST_SEED ran"; false`,
+			command:   `echo "  a_test.go:9: rerun: test -e bin/fixed; echo case $HOLDFAST_SEED"; false`,
 			summary:   `^seed \d+ ran$`,
 			openEnded: true,
 		}},
@@ -235,7 +235,7 @@ func TestFailureOfTheSearchFailsTheGateUntilItIsFixed(t *testing.T) {
 			t.Fatal("the search passed")
 		}
 	}
-	if got, want := read(t, o, foundFile), "# No cases.\na/seeds test -e bin/fixed; echo seed 7 ran\n"; got != want {
+	if got, want := read(t, o, foundFile), "# No cases.\na/seeds test -e bin/fixed; echo case 7\n"; got != want {
 		t.Errorf("the found cases are %q, want %q", got, want)
 	}
 
