@@ -158,6 +158,7 @@ var (
 				},
 			},
 			overload.full(4), kubernetesLoad.full(20), revocation.full(2), failover.full(3),
+			{name: "large-requests", command: suiteTest + only("TestRequestsUpToTheLimitReachAllMembers") + "./e2e", minutes: 3},
 		},
 	}
 )
@@ -192,7 +193,13 @@ var (
 			conformance, k8sStorage, besideEtcd, conformanceE2E,
 			{name: "conformance-k8s", command: "cd test/compat/k8s; " + lintTagged("kubernetes") + packageTest + "-tags kubernetes", needs: "staticcheck"},
 		},
-		search: []check{conformance.full(13), conformanceE2E.full(4), besideEtcd.full(2), k8sStorage.full(6), apiserver.full(15)},
+		search: []check{
+			conformance.full(13), conformanceE2E.full(4), besideEtcd.full(2), k8sStorage.full(6), apiserver.full(15),
+
+			// CI runs the samples of these two tests.
+			{name: "etcd-import", command: suiteTest + only("TestEtcdImportPreservesDataAndWatches") + "./e2e", minutes: 3},
+			{name: "etcd-export", command: suiteTest + only("TestEtcdRestoresExportedSnapshot") + "./e2e", minutes: 3},
+		},
 	}
 )
 
@@ -220,7 +227,7 @@ var (
 			{
 				name:    "issuance",
 				command: `cd test; go run ./guides -binary "$HOLDFAST_BIN" guides/testdata/*.md`,
-				needs:   "root caddy certbot jq lego node pki pwsh step", summary: guidesSummary,
+				needs:   "root caddy certbot curl jq lego node openssl pki pwsh step", summary: guidesSummary,
 			},
 			{
 				name:    "console-s3",
@@ -326,9 +333,13 @@ var raceLane = lane{
 		{name: "fuzz-corpora", command: ".ci/fuzz -seeds", summary: `^each of them is run by a seed`},
 	},
 	search: []check{
-		{name: "race-detector", command: raceTest + "./...", needs: packageNeeds + " gcc", inapplicable: packageSkips, minutes: 26},
+		// The full sizes belong to other checks.
 		{
-			// The full sizes belong to other checks.
+			name:    "race-detector",
+			command: "HOLDFAST_FULL=0; " + raceTest + "-timeout 90m ./...",
+			needs:   packageNeeds + " gcc", inapplicable: packageSkips, minutes: 26,
+		},
+		{
 			name:    "fips",
 			command: fipsMode + "HOLDFAST_FULL=0; " + packageTest + "-parallel 8 ./...; " + suiteTest + "-parallel 8 ./smoke ./e2e ./upgrade",
 			needs:   packageNeeds, inapplicable: packageSkips, minutes: 18,

@@ -12,7 +12,7 @@ var requirements = []requirement{
 	{name: "ansible-playbook", debian: "ansible-core"},
 	{name: "certbot", debian: "certbot"},
 	{name: "cfssl", debian: "golang-cfssl"},
-	{name: "chromium", probe: "command -v chromium-headless-shell || command -v chromium", debian: "chromium-headless-shell"},
+	{name: "chromium", probe: "command -v chromium-headless-shell chromium chromium-browser google-chrome", debian: "chromium-headless-shell"},
 	{name: "cni", probe: `test -x "${CNI_PATH:-/usr/lib/cni}/bridge"`, debian: "containernetworking-plugins"},
 	{name: "curl", debian: "curl"},
 	{name: "debootstrap", debian: "debootstrap"},
