@@ -88,6 +88,8 @@ func execute(ctx context.Context, args []string) error {
 
 	err = o.runServers(ctx)
 	switch {
+	case err == nil && o.soak && o.each == 0:
+		fmt.Println("the soak's samples and profiles are in", o.out)
 	case err == nil && temporary && !o.keep:
 		return os.RemoveAll(o.out)
 	case err != nil && ctx.Err() == nil:

@@ -74,7 +74,7 @@ func runs() []run {
 			name: "soak",
 			gate: []string{soaking + "-each 1 -lasting 3s -round 20s"},
 			// One long step finds slower leaks than several short ones.
-			full:      []string{soaking + "-keep -round 1m -for " + cmp.Or(sample.Duration(), 2*time.Hour).String()},
+			full:      []string{soaking + "-round 1m -for " + cmp.Or(sample.Duration(), 2*time.Hour).String()},
 			openEnded: true,
 		},
 		{name: "planted", gate: planted, full: planted},
