@@ -4,6 +4,7 @@ BIN     := bin/holdfast
 
 # Everything compiles with the flags of the release binary, and therefore shares its build cache.
 export CGO_ENABLED := 0
+export GOWORK := off
 export GOFLAGS := $(filter-out -trimpath,$(GOFLAGS)) -trimpath
 export PATH := $(PATH):/usr/sbin:/sbin:$(CURDIR)/bin/conda/bin
 

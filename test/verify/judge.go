@@ -26,11 +26,14 @@ type result struct {
 // figure is what a test has reported with package record.
 type figure struct{ scenario, text string }
 
-// `go test` puts the position of a log line before it.
-const logPrefix = `(?m)^(?:\s*\S+\.go:\d+:)?\s*`
+// `go test` puts the position of a log line before it. That position, like the result of a test,
+// is in the middle of a line if earlier output lacks a newline.
+const logPrefix = `(?m)(?:^|\.go:\d+:)\s*`
 
 var (
-	testLine   = regexp.MustCompile(`(?m)^\s*--- (PASS|FAIL|SKIP): (\S+)`)
+	testLine   = regexp.MustCompile(`--- (PASS|FAIL|SKIP): (\S+)`)
+	okLine     = regexp.MustCompile(`^ok  \t(\S+)`)
+	noTests    = regexp.MustCompile(`(?m)^testing: warning: no tests to run|\[no tests to run\]`)
 	figureLine = regexp.MustCompile(logPrefix + `figure ([a-z-]+): (.+)$`)
 	rerunLine  = regexp.MustCompile(logPrefix + `rerun: (.+)$`)
 )
@@ -38,13 +41,12 @@ var (
 // judge fills in a result from the exit status and the output of its command. Status 0 is not enough,
 // because `go test` also returns it if tests are skipped or a pattern matches none.
 func (r *result) judge(exit error, output string) {
-	tests := map[string][]string{}
-	for _, m := range testLine.FindAllStringSubmatch(output, -1) {
-		outcome, name := m[1], m[2]
-		if outcome == "SKIP" && len(matches(r.inapplicable, name)) > 0 {
-			continue
-		}
-		tests[outcome] = append(tests[outcome], name)
+	// A program with a summary judges its own tests, and may quote those that it expects to fail.
+	var tests map[string][]string
+	var unfinished []string
+	if r.summary == "" {
+		tests = r.testsByOutcome(output)
+		unfinished = unfinishedPackages(output)
 	}
 	skipped := append(tests["SKIP"], matches(r.incomplete, output)...)
 
@@ -78,9 +80,41 @@ func (r *result) judge(exit error, output string) {
 		r.failure = "skipped " + firstFew(skipped)
 	case len(missed) > 0:
 		r.failure = "missed the guarantee " + firstFew(missed)
-	case r.evidence == "" && !r.summaryOptional, strings.Contains(output, "[no tests to run]"):
+	case r.evidence == "" && !r.summaryOptional, noTests.MatchString(output):
 		r.failure = "its output does not show that tests ran"
+	case len(unfinished) > 0:
+		r.failure = "did not finish the tests of " + firstFew(unfinished)
 	}
+}
+
+// testsByOutcome returns the tests in the output of `go test -v`, without those that may be skipped.
+func (c check) testsByOutcome(output string) map[string][]string {
+	tests := map[string][]string{}
+	for _, m := range testLine.FindAllStringSubmatch(output, -1) {
+		outcome, name := m[1], m[2]
+		if outcome == "SKIP" && len(matches(c.inapplicable, name)) > 0 {
+			continue
+		}
+		tests[outcome] = append(tests[outcome], name)
+	}
+	return tests
+}
+
+// unfinishedPackages returns the packages that `go test -v` calls ok although their tests have not
+// printed PASS. That happens if TestMain omits m.Run, or if something else exits with status 0.
+func unfinishedPackages(output string) (packages []string) {
+	passed := false
+	for line := range strings.Lines(output) {
+		if strings.HasSuffix(line, "PASS\n") {
+			passed = true
+		} else if m := okLine.FindStringSubmatch(line); m != nil {
+			if !passed {
+				packages = append(packages, m[1])
+			}
+			passed = false
+		}
+	}
+	return packages
 }
 
 // matches returns the matches of a pattern in text, and none if the pattern is empty.

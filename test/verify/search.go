@@ -96,8 +96,8 @@ func (s *search) runOpenEnded(ctx context.Context, t task, checks int) {
 		s.report.leaveOut(t, fmt.Sprintf("needs at least %d minutes", t.minutes))
 		return
 	}
-	share := max(t.minutes, left/checks)
-	s.runWith(ctx, t, fmt.Sprintf("%s=%d %s=%d", sample.MinutesVariable, share, sample.SeedVariable, s.seed))
+	t.minutes = max(t.minutes, left/checks)
+	s.runWith(ctx, t, fmt.Sprintf("%s=%d %s=%d", sample.MinutesVariable, t.minutes, sample.SeedVariable, s.seed))
 }
 
 func (s *search) minutesLeft(reserved time.Duration) int {

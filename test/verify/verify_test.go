@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -69,6 +70,12 @@ func TestGateFailsUnlessEveryTestRanAndPassed(t *testing.T) {
 		"missed the guarantee crash":            {command: `echo '  a_test.go:1: figure crash: **Missed.** 2 s.'; ` + pass},
 		"its output does not show that tests r": {command: `echo ok`},
 		"its output does not show that test":    {command: pass, summary: `^\d+ seeds$`},
+		"failed: TestMidLine":                   {command: `echo 'text--- FAIL: TestMidLine (0s)'; ` + pass},
+		"skipped TestMidLine":                   {command: `echo 'text--- SKIP: TestMidLine (0s)'; ` + pass},
+		"missed the guarantee mid-line":         {command: `echo 'text    a_test.go:1: figure mid-line: **Missed.** 2 s.'; ` + pass},
+		"did not finish the tests of b":         {command: pass + `; printf 'PASS\nlog\nok  \ta\t0s\nok  \tb\t0s\n'`},
+		"its output does not show that tes":     {command: pass + `; echo 'testing: warning: no tests to run'`},
+		"its output does not show that te":      {command: `true 4 seeds`, summary: `\d+ seeds`},
 		"needs no-such-program":                 {command: pass, needs: "no-such-program"},
 	} {
 		t.Run(outcome, func(t *testing.T) {
@@ -83,6 +90,11 @@ func TestGateFailsUnlessEveryTestRanAndPassed(t *testing.T) {
 			wantText(t, read(t, o, gateReport), "| "+outcome, "| 1 test passed", "\nResult: failed\n")
 		})
 	}
+}
+
+func TestSuiteMayQuoteItsExpectedFailures(t *testing.T) {
+	suite := check{name: "suite", command: `echo '--- FAIL: TestMesh (0s)'; echo 9 tests in scope pass`, summary: `^\d+ tests in scope pass`}
+	testkit.Check(t, runGate(t.Context(), newRepository(t), gateOf(suite)))
 }
 
 func TestReportNamesTheCommitAndItsFigures(t *testing.T) {
@@ -142,8 +154,12 @@ func TestMisspelledSelectionFails(t *testing.T) {
 
 func TestEnvironmentCannotShrinkACheck(t *testing.T) {
 	t.Setenv("HOLDFAST_SEED", "5")
+	t.Setenv("NODE_OPTIONS", "--test-skip-pattern=keys")
+	t.Setenv("MAKEFLAGS", "i -- ONLY=keys")
+	t.Setenv("GOWORK", "/go.work")
 	o := newRepository(t)
-	testkit.Check(t, runGate(t.Context(), o, gateOf(check{name: "a", command: `test -z "$HOLDFAST_SEED"; ` + pass})))
+	const isolated = `test -z "$HOLDFAST_SEED$NODE_OPTIONS$MAKEFLAGS"; test "$GOWORK" = off; `
+	testkit.Check(t, runGate(t.Context(), o, gateOf(check{name: "a", command: isolated + pass})))
 
 	for flags, refused := range map[string]bool{"-trimpath -run=X": true, "'-skip=a b'": true, "-short": true, "-trimpath": false} {
 		if err := checkGoFlags(flags); (err != nil) != refused {
@@ -170,6 +186,34 @@ func TestInterruptedGateFails(t *testing.T) {
 		t.Error("the gate passed")
 	}
 	wantText(t, read(t, o, gateReport), "| interrupted", "| not started", "\nResult: failed\n")
+}
+
+func TestClosedOutputInterruptsTheRun(t *testing.T) {
+	ctx, stop := untilSignal(t.Context())
+	defer stop()
+
+	testkit.Check(t, syscall.Kill(os.Getpid(), syscall.SIGPIPE))
+
+	testkit.Until(t, "the run is interrupted", func() bool { return ctx.Err() != nil })
+}
+
+func TestCheckThatHangsFails(t *testing.T) {
+	r := newRunner(newRepository(t))
+	r.spareTime = 100 * time.Millisecond
+
+	res := r.run(t.Context(), task{"a", check{name: "endless", command: pass + "; exec sleep 600"}})
+
+	wantText(t, res.outcome(), "did not finish within 100ms")
+}
+
+func TestCheckLeavesNoProcessBehind(t *testing.T) {
+	o := newRepository(t)
+	// The child notes the signal, and the check ends once the child is ready for it.
+	const child = `mkfifo bin/ready; (trap 'echo stopped >bin/ran' TERM; (echo >bin/ready; exec sleep 600) & wait) & read <bin/ready; `
+
+	testkit.Check(t, runGate(t.Context(), o, gateOf(check{name: "a", command: child + pass})))
+
+	wantText(t, read(t, o, "bin/ran"), "stopped")
 }
 
 func TestProgramIsBuiltOnce(t *testing.T) {
