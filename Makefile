@@ -66,7 +66,7 @@ test: build ## Run the package tests and a short test of each mode
 # docs/development/verify.md describes the next three targets. ONLY is a regular expression for the
 # names of checks, and LIST=1 lists the checks with the programs that they lack.
 VERIFY = $(GO) -C test build -o ../bin/verify ./verify && \
-	exec bin/verify -lane='$(LANE)' -only='$(value ONLY)' -list=$(if $(filter 1,$(LIST)),1,0)
+	exec bin/verify -lane='$(LANE)' -only='$(value ONLY)' -list='$(LIST)'
 BUILD_UNLESS_LISTING := $(if $(filter 1,$(LIST)),,build)
 
 test-suites: $(BUILD_UNLESS_LISTING) ## Run the short suites of CI
@@ -76,7 +76,7 @@ verify: $(BUILD_UNLESS_LISTING) ## Run the gate (two hours), or one LANE
 	@$(VERIFY) gate
 
 search: $(BUILD_UNLESS_LISTING) ## Try new seeds and full sizes for HOURS (default 1)
-	@$(VERIFY) -hours='$(or $(HOURS),1)' -seed='$(or $(SEED),0)' search
+	@$(VERIFY) -hours='$(HOURS)' -seed='$(SEED)' search
 
 # Every run saves its report in bin/reports, and a complete run also rewrites the figures in
 # docs/reference/benchmarks.md. Some workloads require Consul 1.7.3 or kube-apiserver on the PATH, or

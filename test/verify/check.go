@@ -97,16 +97,38 @@ type task struct {
 
 func (t task) String() string { return t.lane + "/" + t.name }
 
-// selectTasks returns the tasks whose names match o.only, in any letter case.
+// selectTasks returns the tasks whose names match o.only, in any letter case. An expression with a
+// slash applies to LANE/CHECK, as the reports print it.
 func selectTasks(o options, all []task) ([]task, error) {
 	pattern, err := regexp.Compile("(?i)" + o.only)
 	if err != nil {
 		return nil, fmt.Errorf("ONLY is not a regular expression: %w", err)
 	}
 
-	selected := slices.DeleteFunc(slices.Clone(all), func(t task) bool { return !pattern.MatchString(t.name) })
+	selected := slices.DeleteFunc(slices.Clone(all), func(t task) bool {
+		if strings.Contains(o.only, "/") {
+			return !pattern.MatchString(t.String())
+		}
+		return !pattern.MatchString(t.name)
+	})
 	if len(selected) == 0 {
-		return nil, fmt.Errorf("no check matches ONLY=%s; LIST=1 lists the checks", o.only)
+		return nil, noMatch(o, all)
 	}
 	return selected, nil
+}
+
+// noMatch returns the error for an ONLY that selects none of the tasks.
+func noMatch(o options, all []task) error {
+	advice := "LIST=1 without ONLY lists the checks"
+	switch {
+	case strings.Contains(o.only, ","):
+		advice = fmt.Sprintf("it is a regular expression, so write ONLY='%s'", strings.ReplaceAll(o.only, ",", "|"))
+	case len(ofLane(all, o.only)) > 0:
+		advice = "to run that lane, write LANE=" + o.only
+	}
+
+	if o.lane != "" {
+		return fmt.Errorf("no check of the lane %s matches ONLY=%s; %s", o.lane, o.only, advice)
+	}
+	return fmt.Errorf("no check matches ONLY=%s; %s", o.only, advice)
 }

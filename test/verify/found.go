@@ -6,8 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 )
+
+// foundMark stands between the check and the line number in the name of a found case.
+const foundMark = ":found-"
 
 // readFound returns the cases in foundFile as checks of the gate. Each line names a check of the
 // search, whose requirements and rules apply, and then has the command that repeats the case.
@@ -29,7 +33,10 @@ func readFound(root string, all []lane) ([]task, error) {
 		if !ok || command == "" {
 			return nil, fmt.Errorf("%s:%d: a line must have the LANE/CHECK of a search, a space and a command", foundFile, i+1)
 		}
-		t.name = fmt.Sprintf("found-%d", i+1)
+
+		// The name begins with that of the check, so that ONLY selects a check together with its cases.
+		_, check, _ := strings.Cut(origin, "/")
+		t.name = check + foundMark + strconv.Itoa(i+1)
 		t.summaryOptional = t.summary != "" && !strings.HasSuffix(command, t.command)
 		t.command = command
 		tasks = append(tasks, t)

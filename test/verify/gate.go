@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 )
@@ -38,6 +39,9 @@ func runGate(ctx context.Context, o options, all []lane) error {
 	}
 	r := newRunner(o)
 	r.adviseOn(tasks)
+	if file == "verify.md" && strings.HasSuffix(rep.source, modified) {
+		r.printf("the working tree has uncommitted changes, so no release will accept this run's report")
+	}
 
 	for _, l := range all {
 		if tasks := ofLane(tasks, l.name); len(tasks) > 0 {

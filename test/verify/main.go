@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -15,6 +16,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 )
@@ -59,11 +61,14 @@ func run(ctx context.Context) error {
 	o := options{root: ".", out: os.Stdout}
 	flag.StringVar(&o.lane, "lane", "", "run only the lane with this `name` (LANE)")
 	flag.StringVar(&o.only, "only", "", "run only the checks that match this regular `expression` (ONLY)")
-	flag.BoolVar(&o.list, "list", false, "list the checks and what they lack, and run nothing (LIST=1)")
-	hours := flag.Float64("hours", 1, "length of the search (HOURS)")
-	flag.Int64Var(&o.seed, "seed", 0, "first seed of the search; 0 selects a random seed (SEED)")
+	list := flag.String("list", "", "1 lists the checks and what they lack, and runs nothing (LIST)")
+	hours := flag.String("hours", "", "length of the search; by default, one hour (HOURS)")
+	seed := flag.String("seed", "", "first seed of the search; by default, a random seed (SEED)")
 	flag.Parse()
 
+	if err := o.parse(*list, *hours, *seed); err != nil {
+		return err
+	}
 	if err := checkGoFlags(os.Getenv("GOFLAGS")); err != nil {
 		return err
 	}
@@ -74,11 +79,32 @@ func run(ctx context.Context) error {
 	case "suites":
 		return runSuites(ctx, o, shortSuites)
 	case "search":
-		o.length = time.Duration(*hours * float64(time.Hour))
 		if o.seed == 0 {
 			o.seed = firstSearchSeed + rand.Int64N(1e9)
 		}
 		return runSearch(ctx, o, lanes)
 	}
 	return errors.New("run `make verify`, `make search` or `make test-suites`")
+}
+
+// parse sets the options that make passes as text, which is empty if the user has set nothing. The
+// errors name make's settings, because the user has not typed the flags.
+func (o *options) parse(list, hours, seed string) error {
+	if list != "" && list != "0" && list != "1" {
+		return fmt.Errorf("LIST=%s is not valid; LIST=1 lists the checks", list)
+	}
+	o.list = list == "1"
+
+	length, err := strconv.ParseFloat(cmp.Or(hours, "1"), 64)
+	if err != nil {
+		return fmt.Errorf("HOURS=%s is not a number such as 4 or 0.5", hours)
+	}
+	o.length = time.Duration(length * float64(time.Hour))
+
+	// The tests refuse a negative seed, which the search would record as a failed case.
+	o.seed, err = strconv.ParseInt(cmp.Or(seed, "0"), 10, 64)
+	if err != nil || o.seed < 0 {
+		return fmt.Errorf("SEED=%s is not a positive whole number; omit SEED for a random seed", seed)
+	}
+	return nil
 }

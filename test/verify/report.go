@@ -97,12 +97,7 @@ func (rep *report) publish(o options, file string) error {
 	for _, l := range rep.lanes {
 		all = append(all, l.results...)
 	}
-	var verdict error
-	if failed := failures(all); len(failed) > 0 {
-		verdict = fmt.Errorf("%d of %d checks failed, such as %s; see %s", len(failed), len(all), failed[0].task, logOf(failed[0].task))
-	} else if len(all) == 0 {
-		verdict = errors.New("no check has run; the report gives the reasons")
-	}
+	verdict := verdictOn(all)
 
 	text := rep.markdown(all, verdict == nil)
 	name := filepath.Join(reportDir, file)
@@ -111,6 +106,25 @@ func (rep *report) publish(o options, file string) error {
 		return errors.Join(verdict, err)
 	}
 	return errors.Join(verdict, os.WriteFile(filepath.Join(o.root, name), []byte(text), 0o644))
+}
+
+// verdictOn returns nil if checks have run, and all of them have passed.
+func verdictOn(all []result) error {
+	if len(all) == 0 {
+		return errors.New("no check has run; raise HOURS, or provide the programs that the report names")
+	}
+	failed := failures(all)
+	if len(failed) == 0 {
+		return nil
+	}
+
+	// A check that has not started has no log, or that of an earlier run.
+	for _, res := range failed {
+		if res.finished {
+			return fmt.Errorf("%d of %d checks failed, such as %s; see %s", len(failed), len(all), res.task, logOf(res.task))
+		}
+	}
+	return fmt.Errorf("%d of %d checks did not finish, such as %s: %s", len(failed), len(all), failed[0].task, failed[0].failure)
 }
 
 func passedOrFailed(passed bool) string {
@@ -184,9 +198,12 @@ func printList(o options, tasks []task) error {
 	table := tabwriter.NewWriter(o.out, 0, 0, 2, ' ', 0)
 	for _, t := range tasks {
 		var notes []string
-		if t.openEnded {
+		switch {
+		case strings.Contains(t.name, foundMark):
+			// It has the duration of the search that found it, but repeats only one case.
+		case t.openEnded:
 			notes = append(notes, "open-ended")
-		} else if t.minutes > 0 {
+		case t.minutes > 0:
 			notes = append(notes, fmt.Sprintf("%d min", t.minutes))
 		}
 		if missing := r.missing(t); len(missing) > 0 {

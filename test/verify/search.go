@@ -37,6 +37,7 @@ func runSearch(ctx context.Context, o options, all []lane) error {
 	}
 	r := newRunner(o)
 	r.adviseOn(tasks)
+	r.printf("searching from seed %d for about %s", o.seed, o.length.Round(time.Second))
 
 	// Nothing records what earlier searches have covered, so the seed decides what goes first.
 	rand.New(rand.NewPCG(uint64(o.seed), 0)).Shuffle(len(tasks), func(i, j int) {
@@ -121,7 +122,7 @@ func (s *search) runWith(ctx context.Context, t task, variables string) {
 		s.err = errors.Join(s.err, err)
 		return
 	}
-	s.printf("%s now has the failed case; commit it with the fix", foundFile)
+	s.printf("%s now has the failed case; repeat it with `make verify ONLY=found`, and commit it with the fix", foundFile)
 }
 
 // searchTasks returns the selected checks of the search.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -152,6 +153,36 @@ func TestMisspelledSelectionFails(t *testing.T) {
 	}
 }
 
+func TestMalformedSettingIsRefused(t *testing.T) {
+	for want, settings := range map[string][3]string{
+		"LIST=yes": {"yes", "", ""},
+		"HOURS=1h": {"", "1h", ""},
+		"SEED=abc": {"", "", "abc"},
+		"SEED=-3":  {"", "", "-3"},
+	} {
+		err := new(options).parse(settings[0], settings[1], settings[2])
+
+		wantText(t, fmt.Sprint(err), want+" is not")
+	}
+}
+
+func TestCheckThatCannotStartNamesItsNeedInsteadOfALog(t *testing.T) {
+	err := runGate(t.Context(), newRepository(t), gateOf(check{name: "bad", command: pass, needs: "no-such-program"}))
+
+	wantText(t, fmt.Sprint(err), "a/bad: needs no-such-program")
+}
+
+func TestGateWarnsOfUncommittedChanges(t *testing.T) {
+	o := newRepository(t)
+	var out strings.Builder
+	o.out = &out
+	write(t, o, "new.go", "")
+
+	testkit.Check(t, runGate(t.Context(), o, gateOf(check{name: "good", command: pass})))
+
+	wantText(t, out.String(), "has uncommitted changes")
+}
+
 func TestEnvironmentCannotShrinkACheck(t *testing.T) {
 	t.Setenv("HOLDFAST_SEED", "5")
 	t.Setenv("NODE_OPTIONS", "--test-skip-pattern=keys")
@@ -285,6 +316,11 @@ func TestFailureOfTheSearchFailsTheGateUntilItIsFixed(t *testing.T) {
 
 	if runGate(t.Context(), o, all) == nil {
 		t.Error("the gate passed before the fix")
+	}
+	for _, only := range []string{"seeds", "a/seeds", "found"} {
+		part := o
+		part.only = only
+		wantText(t, fmt.Sprint(runGate(t.Context(), part, all)), "1 of 1 checks failed, such as a/seeds:found-2")
 	}
 	write(t, o, "bin/fixed", "")
 	testkit.Check(t, runGate(t.Context(), o, all))
