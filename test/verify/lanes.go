@@ -232,7 +232,9 @@ var (
 			{
 				name:    "console-s3",
 				command: `cd test/console; node --test --test-reporter=tap verdicts.test.js`,
-				needs:   "chromium node node_modules versitygw", summary: `^# pass [1-9]\d*`, incomplete: `# (SKIP.*|skipped [1-9]\d*)`,
+				needs:   "chromium node node_modules versitygw", summary: `^# pass [1-9]\d*`,
+				// Node reports a file without tests as one test that has the name of the file.
+				incomplete: `# (SKIP.*|skipped [1-9]\d*)|^ok \d+ - \S+\.test\.js$`,
 			},
 			{name: "tls-migration", command: "HOLDFAST_CAPTURE=1 " + packageTest + only("TestMigrateUnderLoad") + "./internal/cli/consulcmd", needs: "root tcpdump"},
 			{
@@ -276,7 +278,11 @@ var (
 	}
 )
 
-const partsSummary = `^parts passed: .*`
+const (
+	partsSummary = `^parts passed: .*`
+	// Go ignores a directory whose name begins with an underscore.
+	cachedRoots = `ROOTS="$ROOT/bin/_roots" `
+)
 
 // What `make package` builds, installed and used.
 var (
@@ -290,7 +296,7 @@ var (
 		name: "packages",
 		gate: []check{
 			image,
-			{name: "deb", command: "tools/package/try", needs: "root debootstrap ip openssl packages", summary: partsSummary},
+			{name: "install", command: cachedRoots + "tools/package/try deb rpm tar systemd", needs: "root debootstrap ip openssl packages", summary: partsSummary},
 			{name: "chart-templates", command: suiteTest + "./chart", needs: "helm"},
 			{name: "macos", command: "GOOS=darwin GOARCH=arm64 go build -o /dev/null ./cmd/holdfast; echo compiled", summary: `^compiled$`},
 		},

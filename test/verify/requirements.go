@@ -29,7 +29,7 @@ var requirements = []requirement{
 	{name: "lego", debian: "lego"},
 	{name: "mkfs.ext4", debian: "e2fsprogs"},
 	{name: "nginx", debian: "nginx"},
-	{name: "node", debian: "nodejs"},
+	{name: "node", probe: `node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'`, advice: "Put Node.js 26 or later in PATH."},
 	{name: "openssl", debian: "openssl"},
 	{name: "patroni", debian: "patroni"},
 	{name: "patroni-4", probe: "patroni --version | grep -v 'patroni [0-3]\\.'", advice: "Put Patroni 4.0.6 or later in PATH. Debian 13 has it."},
@@ -62,7 +62,7 @@ var requirements = []requirement{
 	{name: "tofu", conda: "opentofu"},
 	{name: "traefik", conda: "traefik"},
 	{name: "weed", conda: "seaweedfs"},
-	{name: "npm", debian: "npm"},
+	{name: "npm", advice: "Put Node.js 26 or later in PATH."},
 	{name: "aws-encryption-provider", advice: "Put Kubernetes' aws-encryption-provider in PATH."},
 	{name: "vault", conda: "vault=v1.1.3"}, // an open-source release
 
