@@ -23,7 +23,7 @@ import (
 
 const (
 	// undoSpareShare is the share of the store's quota that an undo leaves to other applications. A
-	// recommended quota has the same share to spare.
+	// recommended quota has at least the same share to spare.
 	undoSpareShare = 20
 	// maxPairOverhead is the most that a Consul KV entry without a session stores beside its value.
 	maxPairOverhead = 22
@@ -114,7 +114,7 @@ func (u Undo) checkPlan(ctx context.Context, who policy.Principal, space mvcc.Sp
 	if len(remedies) == 0 {
 		return nil
 	}
-	return state.ErrNoSpace.WithHint("the keys do not all fit beside the history that the undo reads. To make room:\n  %s", strings.Join(remedies, "\n  "))
+	return state.ErrNoSpace.WithHint("the keys that the undo writes do not all fit. To make room:\n  %s", strings.Join(remedies, "\n  "))
 }
 
 // demandsOf adds up a plan for each quota of a space.
@@ -177,7 +177,7 @@ func (u Undo) storeRemedy(d demand, keep int64) string {
 	if kept+size <= quota && u.c.quota.counted(m)+size <= quota-quota/undoSpareShare {
 		return ""
 	}
-	return "raise limits.quota-bytes or --quota-backend-bytes to at least " + sufficientQuota(kept+size)
+	return "raise limits.quota-bytes or --quota-backend-bytes to at least " + roundQuota(withSpare(kept+size))
 }
 
 // prefixRemedy returns the command that makes d fit into the quota of its prefix, or "" if d fits.
@@ -198,7 +198,9 @@ func (u Undo) prefixRemedy(ctx context.Context, who policy.Principal, d demand, 
 	if bytes.HasPrefix(x.prefix, []byte("-")) {
 		words = append(words, "--")
 	}
-	return shell.Join(append(words, string(x.prefix), sufficientQuota(kept+d.bytes))...), nil
+	// The application keeps the room that it has now.
+	size := max(x.limit.Load()+d.bytes, withSpare(kept+d.bytes))
+	return shell.Join(append(words, string(x.prefix), roundQuota(size))...), nil
 }
 
 // keptBytes returns the size of the prefix of x, without the history that can give way while the revision
@@ -234,9 +236,11 @@ func (u Undo) keptBytes(ctx context.Context, who policy.Principal, x *meter, kee
 	return total - history.total(), nil
 }
 
-// sufficientQuota returns a round quota that has its spare share free beside the given size.
-func sufficientQuota(size int64) string {
-	size += size / (undoSpareShare - 1)
+// withSpare returns the quota that has its spare share free beside the given size.
+func withSpare(size int64) int64 { return size + size/(undoSpareShare-1) }
+
+// roundQuota formats a round quota above the given size.
+func roundQuota(size int64) string {
 	if size < 10<<20 {
 		return fmt.Sprintf("%dKiB", size>>10+1)
 	}

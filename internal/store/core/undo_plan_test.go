@@ -140,6 +140,20 @@ func TestRefusedUndoNamesEveryQuotaWithASufficientSize(t *testing.T) {
 	}
 }
 
+func TestRecommendedQuotaOfAPrefixKeepsItsFreeRoom(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	w := m.loseKeys(mvcc.SpaceEtcd, "a/")
+	m.limit(mvcc.SpaceEtcd, "a/", 40_000)
+	room := 40_000 - m.meters.all()[0].used.Load()
+
+	m.follow(mvcc.SpaceEtcd, m.refusedUndo(m.anon, mvcc.SpaceEtcd, w))
+	m.completeUndo(mvcc.SpaceEtcd, w)
+
+	const key = "a/application"
+	must(t, m.tryPut(key, int(room-mvcc.VersionBytes([]byte(key), 0))))
+}
+
 func TestRecommendedQuotaOfTheStoreSuffices(t *testing.T) {
 	t.Parallel()
 	for _, onDemand := range []bool{false, true} {
