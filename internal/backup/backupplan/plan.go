@@ -263,8 +263,9 @@ func corruptOrGone(err error) bool {
 	return errors.Is(err, backupfile.ErrCorrupt) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, blobstore.ErrNotFound)
 }
 
-// headerBytes is enough for the header of a file with several recipients.
-const headerBytes = 4 << 10
+// headerBytes is enough for the header of a file with a recovery code, which takes over 5 KB, and a
+// few recipients. A longer header costs a second request.
+const headerBytes = 8 << 10
 
 // ReadHeader reads the header of a backup file. The result is not authenticated.
 func ReadHeader(ctx context.Context, store blobstore.Store, name string) (backupfile.Info, error) {
