@@ -28,6 +28,7 @@ type chain struct {
 
 	retryAt, nextLog time.Time
 	checks           checks
+	rotation         rotation
 	rivals           rivals
 	compared         map[backupfile.Name]comparison // see Service.compare
 

@@ -30,7 +30,7 @@ type checks struct {
 	failed  bool      // the last listing in the background failed
 	retryAt time.Time // earliest start of the next listing in the background
 
-	suspect bool      // checkAll has failed, so the chain must not be extended until it succeeds
+	suspect bool      // checkAll or a pass has failed, so the chain must not be extended until checkAll succeeds
 	broken  time.Time // when the chain was last found broken
 	breaks  int       // recent breaks of the chain, which delay the next full backup
 	crowded bool      // so many names follow the newest file that checkTip does not list them
@@ -59,12 +59,14 @@ type pace struct {
 	idle    time.Duration // between checks of the newest file while there are no writes
 	chain   time.Duration // minimum between listings of the chain
 	perFile time.Duration // minimum between listings for each listed file, which caps the traffic
+	round   time.Duration // minimum between two rounds that open the files of the chain
+	perOpen time.Duration // minimum between passes for each opened file, which caps the requests
 }
 
 var (
-	directoryPace = pace{chain: 30 * time.Second}
+	directoryPace = pace{chain: 30 * time.Second, perOpen: 3 * time.Millisecond}
 	// A bucket charges for requests and traffic.
-	bucketPace = pace{idle: 30 * time.Second, chain: 5 * time.Minute, perFile: 50 * time.Millisecond}
+	bucketPace = pace{idle: 30 * time.Second, chain: 5 * time.Minute, perFile: 50 * time.Millisecond, round: time.Hour, perOpen: 4 * time.Second}
 )
 
 func (c *chain) inBucket() bool { return blobstore.IsURL(c.schedule.To) }
@@ -96,23 +98,32 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 	// Only a successful listing clears the failure, and an idle cluster would not list for an hour.
 	if isDue(k.all, checkAllEvery, k.allCost) || k.failed && k.allCost < listPage {
 		if k.allCost < listPage && !c.inBucket() {
-			return s.checkAll(stepCtx, now)
+			if err := s.checkAll(stepCtx, now); err != nil || c.nextPass(now, p).limit == 0 {
+				return err
+			}
+		} else {
+			s.startListing(ctx, now, true, pass{})
 		}
-		s.startListing(ctx, now, "")
 	}
 	if c.base.Index == 0 {
 		return nil // there is nothing to verify until the full backup is complete
 	}
-	after, chainDue := backupfile.NamePrefix(s.o.Cluster, c.base.Index), isDue(k.chain, p.chain, k.chainCost)
+	// Listings without a pass must not postpone the rotation.
+	next := c.nextPass(now, p)
+	chainDue := isDue(k.chain, p.chain, k.chainCost) || next.limit > 0
 	if chainDue && k.chainCost < listPage {
-		plan, err := s.readPlan(stepCtx, c.store, after)
+		c.rotation.begin(next)
+		plan, err := s.readChain(stepCtx, c.store, c.base, c.at.Index, &next)
+		if err == nil {
+			err = s.finishPass(next)
+		}
 		if err != nil || s.confirmChain(plan, c.at.Index, now) {
 			return err
 		}
 		return s.checkAll(stepCtx, now)
 	}
 	if chainDue {
-		s.startListing(ctx, now, after)
+		s.startListing(ctx, now, false, next)
 	}
 	if !copying && (!due || now.Sub(k.tip).Abs() < p.idle) {
 		return nil
@@ -231,10 +242,11 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	c := &s.chain
 	c.checks.cancelListing()
 	c.checks.suspect = true
-	plan, err := s.readPlan(ctx, c.store, "")
+	plan, err := s.readAll(ctx, c.store, c.rotation.unusable)
 	if err != nil {
 		return err
 	}
+	c.rotation.forgetUsable(plan)
 	if err := s.reportMissing(ctx, plan); err != nil {
 		return err
 	}

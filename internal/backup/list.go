@@ -105,19 +105,21 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*backuptypes
 	if s.o.Now().Sub(p.Covered) > time.Duration(status.Schedule.Log)*time.Second+lateAfter {
 		add("the writes since %s have not been backed up", p.Covered.Format(time.RFC3339))
 	}
-	err = s.readDestination(ctx, func(schedule *Schedule, store blobstore.Store) error {
+	err = s.readDestination(ctx, func(_ *Schedule, store blobstore.Store) error {
 		plan, err := s.readPlan(ctx, store, backupfile.NamePrefix(base.Cluster, base.Index))
-		// Monitoring repeats this check, and a bucket charges for each request.
-		if err == nil && !blobstore.IsURL(schedule.To) {
+		if err == nil {
 			err = plan.OpenIncremental(ctx, store)
 		}
 		if err != nil || unbroken(plan.Cluster(base.Cluster), base, p.Index) {
 			return err
 		}
 		if err := withheldFrom(plan.Cluster(base.Cluster), base); err != nil {
-			return err
+			add("%s. A restore of the newest writes needs that file. Make it readable for every member; "+
+				"if that is impossible, move it out of the destination, so that the leader takes a new full backup", backupplan.Reason(err))
+			return nil
 		}
-		add("files are missing or unusable between the full backup taken at %s and the newest write; run `holdfast backup list` for details", base.Time.Format(time.RFC3339))
+		add("files are missing or unusable between the full backup taken at %s and the newest write. "+
+			"Run `holdfast backup list`, and move any corrupt file out of the destination, so that the leader takes a new full backup", base.Time.Format(time.RFC3339))
 		return nil
 	})
 	if err != nil {

@@ -17,6 +17,7 @@ type listing struct {
 	began time.Time
 	base  backupfile.Name
 	index uint64
+	pass  pass // complete once done is closed
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -24,20 +25,26 @@ type listing struct {
 	err    error
 }
 
-// startListing starts to list the files after a name, unless another listing is running or has
-// failed recently.
-func (s *Service) startListing(ctx context.Context, now time.Time, after string) {
+// startListing starts to list either all files, or the chain with the pass p, unless another listing
+// is running or has failed recently.
+func (s *Service) startListing(ctx context.Context, now time.Time, all bool, p pass) {
 	c, k := &s.chain, &s.chain.checks
 	if k.running != nil || waiting(now, k.retryAt, retryFullAfter) {
 		return
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, stuckAfter, blobstore.ErrNoAnswer)
-	l, store := &listing{all: after == "", began: now, base: c.base, index: c.at.Index, cancel: cancel, done: make(chan struct{})}, c.store
+	l := &listing{all: all, began: now, base: c.base, index: c.at.Index, pass: p, cancel: cancel, done: make(chan struct{})}
+	store, unusable := c.store, c.rotation.unusable
 	k.running = l
+	c.rotation.begin(p)
 	s.background.Go(func() {
 		defer close(l.done)
 		defer cancel()
-		l.plan, l.err = s.readPlan(ctx, store, after)
+		if all {
+			l.plan, l.err = s.readAll(ctx, store, unusable)
+		} else {
+			l.plan, l.err = s.readChain(ctx, store, l.base, l.index, &l.pass)
+		}
 	})
 }
 
@@ -58,6 +65,11 @@ func (s *Service) finishListing(ctx context.Context, now time.Time) (intact bool
 	defer k.cancelListing()
 	if l.base == c.base && l.err == nil && l.all {
 		s.surveyRivals(l.plan, l.began)
+	}
+	if l.base == c.base && l.err == nil {
+		if err := s.finishPass(l.pass); err != nil {
+			return false, err
+		}
 	}
 	switch {
 	case l.base != c.base: // the listing may lack the current full backup

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
@@ -82,8 +81,7 @@ func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) 
 	}
 	exists := func(file string) bool {
 		name, _ := backupfile.ParseName(file)
-		h := cluster.History(name.History)
-		return h != nil && slices.ContainsFunc(h.Files, func(f *backupplan.File) bool { return f.Name == name })
+		return cluster.History(name.History).File(name) != nil
 	}
 	now := have
 	// A promoted standby inherits this row. Ignore the files of the previous cluster.

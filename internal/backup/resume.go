@@ -25,10 +25,7 @@ func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, mixed bool,
 	if err := s.catchUp(ctx); err != nil {
 		return err
 	}
-	// The progress reported so far is no longer valid.
-	s.updateProgress(func(p *backuptypes.Progress) {
-		p.State, p.Covered, p.Checked, p.Base = time.Time{}, time.Time{}, time.Time{}, ""
-	})
+	s.withdrawProgress()
 	h, err := s.ownHistory(ctx, cluster)
 	if err != nil {
 		return err

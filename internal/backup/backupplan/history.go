@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/backuptypes"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
@@ -30,6 +31,17 @@ func (h *History) sort() {
 
 // Last returns the file with the newest entry. The returned file may be unusable.
 func (h *History) Last() *File { return h.Files[len(h.Files)-1] }
+
+// File returns a file by its name, or nil if there is none. h may be nil.
+func (h *History) File(name backupfile.Name) *File {
+	if h == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(h.Files, func(f *File) bool { return f.Name == name }); i >= 0 {
+		return h.Files[i]
+	}
+	return nil
+}
 
 // Until returns the latest time of any file.
 func (h *History) Until() time.Time {

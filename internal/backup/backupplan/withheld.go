@@ -35,9 +35,21 @@ func (p *Plan) OpenIncremental(ctx context.Context, store blobstore.Store) error
 		p.Unopened = files[maxOpened].Time
 		files = files[:maxOpened]
 	}
+	return p.Open(ctx, store, files)
+}
 
+// Open opens those of the given files of p that Read has taken on trust, and sets the Problem of
+// those that are unusable.
+func (p *Plan) Open(ctx context.Context, store blobstore.Store, files []*File) error {
 	err := parallel(files, func(f *File) error {
+		if f.Header != nil || f.Problem != nil {
+			return nil
+		}
 		err := f.readHeader(ctx, store)
+		if blobstore.Withheld(f.Problem) && !f.Archived() { // One of thousands of requests may fail by chance.
+			f.Problem = nil
+			err = f.readHeader(ctx, store)
+		}
 		f.Header = nil // The lineage must rest on the same headers as that of a restore.
 		return err
 	})
