@@ -105,9 +105,11 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*backuptypes
 	if s.o.Now().Sub(p.Covered) > time.Duration(status.Schedule.Log)*time.Second+lateAfter {
 		add("the writes since %s have not been backed up", p.Covered.Format(time.RFC3339))
 	}
-	err = s.readDestination(ctx, func(_ *Schedule, store blobstore.Store) error {
+	err = s.readDestination(ctx, func(schedule *Schedule, store blobstore.Store) error {
 		plan, err := s.readPlan(ctx, store, backupfile.NamePrefix(base.Cluster, base.Index))
-		if err == nil {
+		// Monitoring and the console repeat this check, and a bucket charges for each request. There,
+		// the leader's rotation opens the files, and its progress reports an unusable one.
+		if err == nil && !blobstore.IsURL(schedule.To) {
 			err = plan.OpenIncremental(ctx, store)
 		}
 		if err != nil || unbroken(plan.Cluster(base.Cluster), base, p.Index) {

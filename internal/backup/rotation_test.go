@@ -103,6 +103,9 @@ func TestUnusableFileWithinTheChainIsReplaced(t *testing.T) {
 
 				damage(l, middle)
 
+				if got := strings.Join(l.problems(), "\n"); !strings.Contains(got, "out of the destination") {
+					t.Errorf("the check reports %q, want a remedy", got)
+				}
 				l.wantNewChain(time.Minute)
 				if n := l.store.states(); n != 2 {
 					t.Errorf("got %d full backups, want 2", n)
@@ -127,9 +130,6 @@ func TestRefusedFileWithinTheChainOfABucketIsReplaced(t *testing.T) {
 	}
 	l.intercept.Store(&refuse)
 
-	if got := strings.Join(l.problems(), "\n"); !strings.Contains(got, "cannot read "+refused) || !strings.Contains(got, "Make it readable") {
-		t.Errorf("the check reports %q, want the file and a remedy", got)
-	}
 	l.wantNewChain(time.Hour + bucketPace.chain)
 }
 
