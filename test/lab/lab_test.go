@@ -32,7 +32,7 @@ func TestClusterSurvivesShortSchedule(t *testing.T) {
 		{At: 5 * time.Second, Kind: "kill-starting", For: 200 * time.Millisecond, Seed: 4},
 		{At: 6 * time.Second, Kind: "kill-compacting", Seed: 5},
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // The schedule ends the run, unless it hangs.
 	defer cancel()
 	r, err := o.one(ctx, schedule)
 	if err != nil {
