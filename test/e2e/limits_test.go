@@ -30,11 +30,12 @@ func sender(c *fixture.TestCluster, member int) *clientv3.Client {
 // are refused with etcd's error while other writes continue.
 func TestRequestsUpToTheLimitReachAllMembers(t *testing.T) {
 	// The request timeout grows with the election timeout, and must suffice on a busy machine.
-	large, election := 100<<20, "15000"
+	const election = "15000"
+	large := sample.Pick(10<<20, 100<<20)
 	if !sample.Full() {
 		t.Parallel()
-		large, election = 10<<20, "5000"
 	}
+
 	for _, x := range []struct {
 		name   string
 		limits [3]int // 0: the default
