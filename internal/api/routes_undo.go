@@ -8,7 +8,7 @@ var (
 		"Finds a time or a revision in the history of a keyspace.", slow)
 	HoldUndo = post[admintypes.UndoHold, admintypes.UndoHeld]("HoldUndo", "undo/hold", members,
 		open("The caller must be allowed to read all keys with the prefix. The hold takes effect only if it may also write them."),
-		"Keeps automatic compactions from discarding a revision for one minute.")
+		"Keeps automatic compactions from discarding a revision for one minute, or for an hour if the undo has stopped.")
 	ReadUndo = post[admintypes.UndoRead, admintypes.UndoPage]("ReadUndo", "undo/read", members, readPrefix,
 		"Returns a page of the keys with a prefix at a revision, or of its deleted keys with their last values.", carriesKeys, slow)
 	WriteUndo = post[admintypes.UndoWrite, admintypes.UndoResult]("WriteUndo", "undo/write", members,

@@ -64,14 +64,21 @@ type UndoMoment struct {
 	Time     time.Time `json:"time,omitzero"` // omitted if it is unknown
 }
 
-// UndoHoldTTL is how long a hold lasts unless it is sent again.
-const UndoHoldTTL = time.Minute
+const (
+	// UndoHoldTTL is how long a hold lasts unless it is sent again.
+	UndoHoldTTL = time.Minute
+	// StoppedUndoTTL is the same for the hold of an undo that a quota has stopped.
+	StoppedUndoTTL = time.Hour
+)
 
 // UndoHold keeps automatic compactions from discarding a revision.
 type UndoHold struct {
 	UndoScope
-	ID       string `json:"id"`       // chosen at random by the client; replaces the hold with this ID
+	ID       string `json:"id"`       // chosen by the client; replaces the hold with this ID and scope
 	Revision int64  `json:"revision"` // 0 ends the hold
+	// Stopped means that a quota has stopped the undo halfway. The hold then lasts an hour, in which an
+	// admin can raise the quota and finish the undo.
+	Stopped bool `json:"stopped,omitempty"`
 }
 
 // UndoHeld is the result of an UndoHold.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"strconv"
 	"sync"
 	"time"
 
@@ -53,3 +54,21 @@ func Hold(ctx context.Context, send HoldSender, scope admintypes.UndoScope, revi
 		_, _ = send(ending, hold)
 	}, nil
 }
+
+// HoldStopped keeps the revision of an undo that a quota has stopped for admintypes.StoppedUndoTTL, and
+// reports whether it is held. The undo has left the quota full, so the next write of an application would
+// otherwise compact the history that has the remaining keys.
+func HoldStopped(ctx context.Context, send HoldSender, scope admintypes.UndoScope, revision int64) bool {
+	result, err := send(ctx, admintypes.UndoHold{UndoScope: scope, ID: stoppedID(revision), Revision: revision, Stopped: true})
+	return err == nil && result.Held
+}
+
+// ReleaseStopped ends the hold of HoldStopped, if there is one, once an undo has written the remaining keys.
+func ReleaseStopped(ctx context.Context, send HoldSender, scope admintypes.UndoScope, revision int64) {
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	_, _ = send(ctx, admintypes.UndoHold{UndoScope: scope, ID: stoppedID(revision)}) // Otherwise, the hold expires.
+}
+
+// stoppedID is not random, because the command that finishes the undo must know it.
+func stoppedID(revision int64) string { return "stopped-" + strconv.FormatInt(revision, 10) }

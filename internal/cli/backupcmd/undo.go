@@ -69,10 +69,11 @@ type undoReport struct {
 	Revision  int64                  `json:"revision"`
 	Time      time.Time              `json:"time,omitzero"` // omitted if --at is a revision
 	Found     undo.Differences       `json:"found"`
-	Planned   int64                  `json:"planned"`           // keys that the flags select for writing
-	Unmatched []string               `json:"unmatched"`         // the prefixes and exact keys without a key, then or now
-	Written   *admintypes.UndoResult `json:"written,omitempty"` // omitted if nothing was attempted
-	Finish    string                 `json:"finish,omitempty"`  // the command that does the remaining work
+	Planned   int64                  `json:"planned"`            // keys that the flags select for writing
+	Unmatched []string               `json:"unmatched"`          // the prefixes and exact keys without a key, then or now
+	Written   *admintypes.UndoResult `json:"written,omitempty"`  // omitted if nothing was attempted
+	Finish    string                 `json:"finish,omitempty"`   // the command that does the remaining work
+	HeldUntil time.Time              `json:"heldUntil,omitzero"` // until when the history is kept for that command
 }
 
 // NewUndo returns the command `holdfast undo`.
@@ -213,6 +214,32 @@ func (u *undoCommand) previewHistory(ctx context.Context) (found bool, err error
 	return true, err
 }
 
+func (u *undoCommand) sendHold(ctx context.Context, h admintypes.UndoHold) (admintypes.UndoHeld, error) {
+	return api.HoldUndo.Call(ctx, u.members, h)
+}
+
+// holdScope returns the keys that the caller must be allowed to write for a hold to take effect.
+func (u *undoCommand) holdScope() admintypes.UndoScope { return u.job.Scope(u.job.Selectors[0]) }
+
+// holdRemainder keeps the history for the command that finishes an undo which a quota has stopped. If err
+// is nil, this is such a command, and the history is no longer needed.
+func (u *undoCommand) holdRemainder(ctx context.Context, err error) {
+	if u.report.Source != "history" {
+		return
+	}
+	if err == nil {
+		undo.ReleaseStopped(ctx, u.sendHold, u.holdScope(), u.job.Oldest)
+		return
+	}
+
+	until := cmdutil.Now().Add(admintypes.StoppedUndoTTL)
+	if lacksSpace(err) && undo.HoldStopped(ctx, u.sendHold, u.holdScope(), u.job.Oldest) {
+		u.report.HeldUntil = until.UTC().Truncate(time.Second)
+	}
+}
+
+func lacksSpace(err error) bool { return strings.Contains(err.Error(), state.ErrNoSpace.Reason) }
+
 func (u *undoCommand) endHold() {
 	if u.release != nil {
 		u.release()
@@ -222,10 +249,7 @@ func (u *undoCommand) endHold() {
 
 // preview compares job.Then with the present. It holds the oldest revision that the undo reads.
 func (u *undoCommand) preview(ctx context.Context, oldest int64) (err error) {
-	send := func(ctx context.Context, h admintypes.UndoHold) (admintypes.UndoHeld, error) {
-		return api.HoldUndo.Call(ctx, u.members, h)
-	}
-	u.release, err = undo.Hold(ctx, send, u.job.Scope(u.job.Selectors[0]), oldest)
+	u.release, err = undo.Hold(ctx, u.sendHold, u.holdScope(), oldest)
 	if err != nil {
 		return err
 	}
@@ -285,6 +309,7 @@ func (u *undoCommand) finish(ctx context.Context) error {
 	done, err := u.job.Apply(ctx)
 	p.End()
 	r.Written = &done
+	u.holdRemainder(ctx, err)
 	return errors.Join(u.printWritten(w, err), cmdutil.PrintIfJSON(u.cmd, r))
 }
 
@@ -363,8 +388,11 @@ func (u *undoCommand) printRemainder(w io.Writer, err error) error {
 	switch {
 	case u.cmd.Context().Err() != nil:
 		return errors.New("interrupted: the undo is incomplete")
-	case strings.Contains(err.Error(), state.ErrNoSpace.Reason) && u.report.Source == "history":
+	case lacksSpace(err) && u.report.Source == "history":
 		fmt.Fprintln(w, "Raise the quota first. Do not compact, because a compaction deletes the history that this undo needs.")
+		if until := u.report.HeldUntil; !until.IsZero() {
+			fmt.Fprintf(w, "That history is kept until %s. Meanwhile, writes fail if they need its room.\n", formatUndoTime(until))
+		}
 	case errors.Is(err, mvcc.ErrCompacted):
 		return cmdutil.WithHint(err, "the history was compacted meanwhile, so that command reads the backups")
 	}

@@ -12,8 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup/undo"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func TestScratchEngineWritesNeitherPlaintextNorItsKey(t *testing.T) {
@@ -60,6 +62,59 @@ func TestInterruptedUndoPrintsTheCommandThatFinishes(t *testing.T) {
 	want := "holdfast undo --at 7 --keep-after 9 --prefix 'a b,c' --exact-key z --prefix a/ --client-cert c.pem --revert-changed --user root --yes\n"
 	if err == nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got %q and the error %v, want an error and the command %q", out.String(), err, want)
+	}
+}
+
+// finishUndo runs an undo of one deleted key whose write ends with result. It returns the holds that the
+// command has sent, and its output.
+func finishUndo(t *testing.T, result error) (holds []admintypes.UndoHold, output string) {
+	t.Helper()
+	u := undoCommand{cmd: NewUndo(), yes: true, report: undoReport{Source: "history", Revision: 7}}
+	u.job.Selectors = []undo.Selector{{Key: "a/"}}
+	u.job.Then = func(context.Context, admintypes.UndoScope, []byte) (admintypes.UndoPage, error) {
+		return admintypes.UndoPage{Keys: []admintypes.UndoKey{{Key: []byte("a/k")}}}, nil
+	}
+	u.members = api.CallerFunc(func(_ context.Context, q api.Request) error {
+		switch body := q.Body.(type) {
+		case admintypes.UndoHold:
+			holds = append(holds, body)
+			q.Into.(*admintypes.UndoHeld).Held = body.Revision > 0
+		case admintypes.UndoWrite:
+			if len(body.Changes) > 0 {
+				return result
+			}
+		}
+		return nil
+	})
+	var out strings.Builder
+	u.cmd.SetContext(t.Context())
+	u.cmd.SetOut(&out)
+	u.cmd.SetErr(&out)
+
+	if err := u.preview(t.Context(), 7); err != nil {
+		t.Fatal(err)
+	}
+	if err := u.finish(t.Context()); !errors.Is(err, result) {
+		t.Fatalf("the undo has returned %v, want %v", err, result)
+	}
+	u.endHold()
+	return holds, out.String()
+}
+
+func TestUndoThatAQuotaStopsHoldsItsHistoryUntilItIsFinished(t *testing.T) {
+	t.Parallel()
+	holds, output := finishUndo(t, state.ErrNoSpace)
+	if len(holds) != 3 || !holds[1].Stopped || holds[1].Revision != 7 || holds[2].ID == holds[1].ID {
+		t.Fatalf("got the holds %+v, want a lasting hold before the command's own hold ends", holds)
+	}
+	if !strings.Contains(output, "That history is kept until") {
+		t.Errorf("the output does not say how long the history is kept:\n%s", output)
+	}
+
+	stopped := holds[1]
+	holds, _ = finishUndo(t, nil)
+	if len(holds) != 3 || holds[1].ID != stopped.ID || holds[1].Revision != 0 {
+		t.Errorf("got the holds %+v, want the end of %+v", holds, stopped)
 	}
 }
 

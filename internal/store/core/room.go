@@ -20,7 +20,7 @@ const spareShare = 50
 
 var (
 	errKeysFillStore = errors.New("core: the write does not fit into the quota even without history")
-	errHistoryHeld   = state.ErrNoSpace.WithHint("a running undo needs the history that fills the store; raise limits.quota-bytes if that undo cannot finish")
+	errHistoryHeld   = state.ErrNoSpace.WithHint("an unfinished undo needs the history that fills the store; raise limits.quota-bytes, or compact to give that undo up")
 )
 
 // storeQuota holds the rules for Limits.QuotaBytes.

@@ -242,6 +242,30 @@ func TestHeldRevisionDoesNotGiveWay(t *testing.T) {
 	}
 }
 
+func TestHistoryOfAStoppedUndoIsKeptForAnHour(t *testing.T) {
+	t.Parallel()
+	m := start(t, serverDefaults)
+	m.limit(mvcc.SpaceEtcd, "a/", 30_000)
+	m.keepMeasuring()
+	w := m.loseKeys(mvcc.SpaceEtcd, "a/")
+	hold := func(prefix string, revision int64) {
+		t.Helper()
+		_, err := UndoOf(m.Core).Hold(m.ctx, m.anon, mvcc.SpaceEtcd, admintypes.UndoHold{UndoScope: undoScope(prefix), ID: "stopped", Revision: revision, Stopped: true})
+		must(t, err)
+	}
+
+	hold("a/", w.Revision)
+	hold("b/", 0) // A caller that may write only other keys cannot end the hold.
+	m.pass(admintypes.StoppedUndoTTL - time.Minute)
+
+	must(t, m.tryPut("a/application", 4500))
+	want(t, m.tryPut("a/application", 4500), state.ErrNoSpace)
+	m.wantReadable(w.Revision)
+
+	m.pass(time.Minute)
+	must(t, m.tryPut("a/application", 4500))
+}
+
 func TestPeriodicCompactionStopsAtAHeldRevision(t *testing.T) {
 	t.Parallel()
 	m := start(t, func(o *Options) { o.Compaction.Period = 10 * time.Second })

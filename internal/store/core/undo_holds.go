@@ -2,6 +2,8 @@ package core
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -24,7 +26,7 @@ const (
 	maxHoldID = 64
 )
 
-var errHoldID = fault.New(fault.Invalid, "invalid ID of an undo").WithHint("send a random ID of at most %d bytes", maxHoldID)
+var errHoldID = fault.New(fault.Invalid, "invalid ID of an undo").WithHint("send an ID of at most %d bytes", maxHoldID)
 
 // historyHold is an element of the JSON array in state.HoldsKey.
 type historyHold struct {
@@ -32,6 +34,21 @@ type historyHold struct {
 	Space    mvcc.SpaceID `json:"space"`
 	Revision int64        `json:"revision"`
 	Renewed  int64        `json:"renewed"` // Unix milliseconds
+	Stopped  bool         `json:"stopped,omitempty"`
+}
+
+func (h historyHold) ttl() time.Duration {
+	if h.Stopped {
+		return admintypes.StoppedUndoTTL
+	}
+	return admintypes.UndoHoldTTL
+}
+
+// scopedHoldID returns the stored ID of a hold. It depends on the scope, so that a caller cannot end a
+// hold for keys that it may not write.
+func scopedHoldID(space mvcc.SpaceID, h admintypes.UndoHold) string {
+	digest := sha256.Sum256(fmt.Appendf(nil, "%d %t %q %q", space, h.Exact, h.Prefix, h.ID))
+	return hex.EncodeToString(digest[:16])
 }
 
 // readHolds returns the holds that are in force, and the revision of their row, or 0 if there is none.
@@ -47,7 +64,7 @@ func readHolds(m *state.Machine, now time.Time) (holds []historyHold, revision i
 
 	holds = slices.DeleteFunc(holds, func(h historyHold) bool {
 		// A renewal by a clock that was far ahead must not last until that time.
-		expired := now.Sub(time.UnixMilli(h.Renewed)).Abs() >= admintypes.UndoHoldTTL
+		expired := now.Sub(time.UnixMilli(h.Renewed)).Abs() >= h.ttl()
 		return expired || h.Revision < m.Space(h.Space).CompactRevision()
 	})
 	return holds, page.KVs[0].ModRevision, nil
@@ -108,8 +125,9 @@ func (u Undo) Hold(ctx context.Context, who policy.Principal, space mvcc.SpaceID
 		return result, errHoldID
 	}
 
+	hold := historyHold{ID: scopedHoldID(space, h), Space: space, Revision: h.Revision, Stopped: h.Stopped}
 	for stored := false; !stored; {
-		stored, err = u.storeHold(ctx, historyHold{ID: h.ID, Space: space, Revision: h.Revision})
+		stored, err = u.storeHold(ctx, hold)
 		if err != nil {
 			return result, err
 		}
