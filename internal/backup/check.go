@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -114,9 +115,7 @@ func (s *Service) check(ctx, stepCtx context.Context, now time.Time, due bool) e
 	if chainDue && k.chainCost < listPage {
 		c.rotation.begin(next)
 		plan, err := s.readChain(stepCtx, c.store, c.base, c.at.Index, &next)
-		if err == nil {
-			err = s.finishPass(next)
-		}
+		err = cmp.Or(s.finishPass(next), err)
 		if err != nil || s.confirmChain(plan, c.at.Index, now) {
 			return err
 		}

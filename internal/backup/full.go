@@ -98,7 +98,7 @@ func (s *Service) finishFull(ctx context.Context, now time.Time) {
 		return
 	}
 	c.base, c.tip = f.name, f.name
-	c.rotation.before = 0 // No restore of the newest writes needs the rest of the round.
+	s.restartRotation() // No restore of the newest writes needs the rest of the round.
 	s.recordFull(ctx, f.name.String(), f.bytes)
 	// Report the backup only after a listing confirms it.
 	c.checks.all, c.checks.chain, c.checks.chainCost, c.nextLog = time.Time{}, time.Time{}, 0, time.Time{}

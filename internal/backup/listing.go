@@ -66,7 +66,7 @@ func (s *Service) finishListing(ctx context.Context, now time.Time) (intact bool
 	if l.base == c.base && l.err == nil && l.all {
 		s.surveyRivals(l.plan, l.began)
 	}
-	if l.base == c.base && l.err == nil {
+	if l.base == c.base {
 		if err := s.finishPass(l.pass); err != nil {
 			return false, err
 		}

@@ -40,12 +40,16 @@ func (s *Service) resume(ctx context.Context, plan *backupplan.Plan, mixed bool,
 		clear(c.rivals.heard) // a rival that still runs answers again
 	}
 	s.cancelFull()
+	previousBase := c.base
 	c.at, c.base, c.tip = state.Position{}, backupfile.Name{}, backupfile.Name{}
 	if h == nil || mixed {
 		c.history, c.begun = nextHistory(plan, s.o.Cluster, deployed, c.schedule.Supersedes), now
 	} else {
 		c.history = h.ID
 		s.continueFiles(h)
+	}
+	if c.base != previousBase {
+		s.restartRotation()
 	}
 	s.holdLog(c.at.Index)
 	if mixed && c.rivals.listed {

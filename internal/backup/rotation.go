@@ -16,13 +16,19 @@ import (
 // listings of the chain therefore include a pass that opens a part of its incremental backups. A
 // round of passes begins with the newest file, so that it ends however fast the chain grows.
 
-// maxUnusable limits the files that are opened again with each listing of the whole destination.
-const maxUnusable = 4
+const (
+	// maxUnusable limits the files that are opened again with each listing of the whole destination.
+	maxUnusable = 4
+	// maxFailedPasses is the number of consecutive passes that the destination may leave unanswered,
+	// although it lists the chain, before the chain is replaced.
+	maxFailedPasses = 3
+)
 
 // rotation is the state of the passes.
 type rotation struct {
 	round, pass time.Time         // when the latest round and the latest pass began
 	before      uint64            // the round continues below this index; 0 between two rounds
+	failures    int               // consecutive passes with a file that the destination did not deliver
 	unusable    []backupfile.Name // from the latest pass that has found the chain broken
 }
 
@@ -33,6 +39,8 @@ type pass struct {
 	limit  int
 
 	// readChain sets the remaining fields.
+	opened   bool               // the destination has answered for every file
+	failure  error              // why it has not, if it has listed the chain
 	next     uint64             // the new value of rotation.before
 	unusable []*backupplan.File // the files that break the chain, oldest first
 }
@@ -41,7 +49,10 @@ type pass struct {
 func (c *chain) nextPass(now time.Time, p pace) pass {
 	r := &c.rotation
 	every := max(p.chain, time.Duration(c.checks.chainCost)*p.perFile)
-	if now.Sub(r.pass).Abs() < every || r.before == 0 && now.Sub(r.round).Abs() < p.round {
+	if now.Sub(r.pass).Abs() < every {
+		return pass{}
+	}
+	if r.before == 0 && now.Sub(r.round).Abs() < p.round {
 		return pass{}
 	}
 	return pass{began: now, before: r.before, limit: int(every / p.perOpen)}
@@ -52,6 +63,13 @@ func (r *rotation) begin(p pass) {
 	if p.limit > 0 {
 		r.pass = p.began
 	}
+}
+
+// restartRotation begins a round at once, because the chain has another full backup.
+func (s *Service) restartRotation() {
+	r := &s.chain.rotation
+	*r = rotation{unusable: r.unusable}
+	s.updateProgress(func(p *backuptypes.Progress) { p.Opened = time.Time{} })
 }
 
 // forgetUsable keeps only the files that are still unusable in a plan from readAll. A new error of
@@ -81,9 +99,11 @@ func (s *Service) readChain(ctx context.Context, store blobstore.Store, base bac
 		files = files[len(files)-p.limit:]
 		p.next = files[0].Index
 	}
-	if err := plan.Open(ctx, store, files); err != nil {
-		return nil, err
+	p.failure = plan.Open(ctx, store, files)
+	if p.failure != nil {
+		return nil, p.failure
 	}
+	p.opened = true
 
 	if !unbroken(cluster, base, index) { // An overlapping file may replace an unusable one.
 		p.unusable = slices.DeleteFunc(files, func(f *backupplan.File) bool { return f.Problem == nil })
@@ -95,15 +115,22 @@ func (s *Service) readChain(ctx context.Context, store blobstore.Store, base bac
 // returns an error. The destination may merely be having trouble, so the chain is replaced only if
 // checkAll cannot use the same files after retryAfter.
 func (s *Service) finishPass(p pass) error {
-	if p.limit == 0 {
+	if p.failure != nil {
+		return s.failPass(p)
+	}
+	if !p.opened {
 		return nil
 	}
+
 	c, r := &s.chain, &s.chain.rotation
 	if p.before == 0 {
 		r.round = p.began
 	}
-	r.before = p.next
+	r.before, r.failures = p.next, 0
 	if len(p.unusable) == 0 {
+		if r.before == 0 {
+			s.updateProgress(func(p *backuptypes.Progress) { p.Opened = r.round.UTC() })
+		}
 		return nil
 	}
 
@@ -116,6 +143,24 @@ func (s *Service) finishPass(p pass) error {
 	c.nextLog = time.Time{}  // If the files are usable after all, the progress returns at once.
 
 	err := fmt.Errorf("cannot read %s: %w", p.unusable[0], p.unusable[0].Problem)
+	s.recordFailure(err, p.began)
+	s.withdrawProgress()
+	return err
+}
+
+// failPass counts a pass that the destination has not answered. The next pass opens the same files, so
+// one object that always fails would stall the rotation, as it would a restore. In that case, failPass
+// gives up the full backup of the chain, which makes the next one due, and returns an error.
+func (s *Service) failPass(p pass) error {
+	c := &s.chain
+	c.rotation.failures++
+	if c.rotation.failures < maxFailedPasses {
+		return nil
+	}
+
+	c.base = backupfile.Name{}
+	c.fullFailed = true // The failure lasts until the next full backup is complete.
+	err := fmt.Errorf("cannot read %w", p.failure)
 	s.recordFailure(err, p.began)
 	s.withdrawProgress()
 	return err

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // faultyStore is a store in which opening a file can fail.
@@ -131,6 +132,91 @@ func TestRefusedFileWithinTheChainOfABucketIsReplaced(t *testing.T) {
 	l.intercept.Store(&refuse)
 
 	l.wantNewChain(time.Hour + bucketPace.chain)
+}
+
+func TestFileThatNeverAnswersIsReplaced(t *testing.T) {
+	t.Parallel()
+	for _, others := range []int{0, listPage} { // A long listing runs in the background.
+		t.Run(fmt.Sprintf("beside %d other files", others), func(t *testing.T) {
+			t.Parallel()
+			l := scheduledLeader(t)
+			for i := range others {
+				l.store.add(map[string][]byte{fmt.Sprintf("%016x-other-%d", l.o.Cluster, i): []byte("x")})
+			}
+			middle := l.writeCovered()
+			l.writeCovered()
+			l.failOpens(func(name string) error {
+				if name == middle {
+					return fault.New(fault.Unavailable, "the object does not answer")
+				}
+				return nil
+			})
+			before, failing := l.Progress(), l.clock()
+
+			l.runFor(10*time.Minute, func() bool {
+				p := l.Progress()
+				if p.Opened.After(failing) {
+					t.Fatalf("got %+v, but a file has not been opened since %v", p, failing)
+				}
+				return !p.HasChain()
+			})
+			if p := l.Progress(); p.HasChain() || !strings.Contains(p.Failed, middle) {
+				t.Fatalf("got %+v, want no writes covered, and a failure that names %s", p, middle)
+			}
+
+			l.until("a new chain", func() bool {
+				p := l.Progress()
+				return p.HasChain() && p.Failed == "" && p.Opened.After(failing)
+			})
+			if l.Progress().Base == before.Base {
+				t.Errorf("the writes are covered by %s again, want a new full backup", before.Base)
+			}
+		})
+	}
+}
+
+func TestOneUnansweredPassCausesNoFullBackup(t *testing.T) {
+	t.Parallel()
+	l := scheduledLeader(t)
+	middle := l.writeCovered()
+	l.writeCovered()
+	failures := 0
+	l.failOpens(func(name string) error {
+		if name != middle {
+			return nil
+		}
+		failures++
+		if failures%maxFailedPasses == 0 {
+			return nil
+		}
+		return fault.New(fault.Unavailable, "the object does not answer")
+	})
+
+	l.runFor(10*time.Minute, func() bool { return false })
+
+	if n := l.store.states(); n != 1 || failures < 2*maxFailedPasses {
+		t.Errorf("got %d full backups after %d requests, want the same chain", n, failures)
+	}
+}
+
+func TestProgressSaysWhenTheWholeChainWasOpened(t *testing.T) {
+	t.Parallel()
+	l := newBucketLeader(t)
+	for range 80 { // more than one pass opens
+		l.writeCovered()
+	}
+
+	l.resetChain() // as after an election
+	elected := l.clock()
+	l.until("coverage", l.covered)
+	if p := l.Progress(); !p.Opened.IsZero() {
+		t.Fatalf("got %+v after one pass, want no time at which all files were opened", p)
+	}
+
+	l.runFor(bucketPace.chain+time.Minute, func() bool { return false })
+	if opened := l.Progress().Opened; opened.Before(elected) || opened.After(elected.Add(time.Minute)) {
+		t.Errorf("all files were opened at %v, want the start of the round at %v", opened, elected)
+	}
 }
 
 func TestTransientReadErrorsCauseNoFullBackup(t *testing.T) {

@@ -30,6 +30,10 @@ type Progress struct {
 	Covered time.Time `json:"covered"`
 	// Checked is when the whole chain was last verified to exist at the destination.
 	Checked time.Time `json:"checked,omitzero"`
+	// Opened is when the leader began the latest round in which it has opened every file of the chain.
+	// It is omitted until the first round has ended. A file that has become unreadable since then may
+	// still count as covered.
+	Opened time.Time `json:"opened,omitzero"`
 	// Base is the full backup that the chain starts with, and Index the newest entry in the chain.
 	Base  string `json:"base,omitempty"`
 	Index uint64 `json:"index,omitempty"`

@@ -62,7 +62,8 @@ func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
 	case output == "json":
 		err = cmdutil.PrintJSON(w, c)
 	case len(c.Problems) == 0:
-		fmt.Fprintf(w, "ok: writes up to %s are backed up in an unbroken chain of files at %s\n", cmdutil.FormatTime(c.Progress.Covered), cmdutil.Printable(c.Schedule.To))
+		fmt.Fprintf(w, "ok: writes up to %s are backed up in an unbroken chain of files at %s; %s\n",
+			cmdutil.FormatTime(c.Progress.Covered), cmdutil.Printable(c.Schedule.To), cmdutil.DescribeOpened(c.Progress.Opened))
 	default:
 		for _, problem := range c.Problems {
 			fmt.Fprintln(w, "problem:", cmdutil.Printable(problem))
@@ -102,6 +103,9 @@ func printBackups(out io.Writer, s *backuptypes.Status, output string) error {
 		w.Printf("latest full backup\t%s\ncovered until\t%s\n", cmdutil.FormatTime(p.State), cmdutil.FormatTime(p.Covered))
 		if !p.Checked.IsZero() {
 			w.Printf("files last checked\t%s\n", cmdutil.FormatTime(p.Checked))
+		}
+		if p.HasChain() {
+			w.Printf("\t%s\n", cmdutil.DescribeOpened(p.Opened))
 		}
 		if !p.Broken.IsZero() {
 			w.Printf("BROKEN at %s\tfiles are missing or unusable; the leader is taking a new full backup\n", cmdutil.FormatTime(p.Broken))

@@ -241,6 +241,9 @@ func printStatus(w io.Writer, s *admintypes.Status, now time.Time) error {
 		if b.Progress != nil {
 			line("", "latest full backup %s, covered until %s", cmdutil.FormatTime(b.Progress.State), cmdutil.FormatTime(b.Progress.Covered))
 		}
+		if b.Progress != nil && b.Progress.HasChain() {
+			line("", "%s", cmdutil.DescribeOpened(b.Progress.Opened))
+		}
 	}
 	for i, t := range s.Audit {
 		key, state := "", fmt.Sprintf("sent up to event %d", t.Sent)

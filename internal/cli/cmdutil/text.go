@@ -23,6 +23,15 @@ func FormatTime(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
+// DescribeOpened says how recently the leader has opened the files of the backup chain, which limits
+// what it knows about them.
+func DescribeOpened(opened time.Time) string {
+	if opened.IsZero() {
+		return "the leader has not yet opened every file, so one may be unreadable"
+	}
+	return "the leader last opened every file at " + FormatTime(opened)
+}
+
 // TokensInvalid is printed after a restore and after a failover, both of which create a new
 // cluster.
 const TokensInvalid = "join tokens, request tokens and cfssl auth keys of the previous cluster are invalid"

@@ -18,6 +18,7 @@ const checkRest = 30 * time.Second
 type checkPart struct {
 	Problems []string
 	Covered  time.Time
+	Opened   time.Time // see backuptypes.Progress
 	Checked  time.Time // when the check of the files began; zero if it has no result yet
 }
 
@@ -46,6 +47,9 @@ func (s *section) backupCheck(r *web.Request) (web.View, error) {
 		part := checkPart{Problems: checked.Problems, Checked: c.began}
 		if checked.Progress != nil {
 			part.Covered = checked.Progress.Covered
+		}
+		if status.Progress != nil {
+			part.Opened = status.Progress.Opened
 		}
 		return web.View{Template: "backup-check", Data: part, Refresh: statusEvery}
 	}), nil
