@@ -1634,7 +1634,7 @@ paths:
           description: The request succeeded.
         default: {$ref: '#/components/responses/Error'}
       security: [{}, {token: []}]
-      summary: Keeps automatic compactions from discarding a revision for one minute.
+      summary: Keeps automatic compactions from discarding a revision for one minute, or for an hour if the undo has stopped.
       tags: [Cluster]
   /holdfast/v1/undo/locate:
     post:
@@ -2923,10 +2923,11 @@ components:
       type: object
       properties:
         exact: {type: boolean, description: selects only the key that equals Prefix.}
-        id: {type: string, description: chosen at random by the client; replaces the hold with this ID.}
+        id: {type: string, description: chosen by the client; replaces the hold with this ID and scope.}
         keyspace: {type: string, description: 'etcd or consul-kv; the default is etcd, except on Consul servers.'}
         prefix: {type: string, format: byte}
         revision: {type: integer, format: int64, description: 0 ends the hold.}
+        stopped: {type: boolean, description: 'Stopped means that a quota has stopped the undo halfway. The hold then lasts an hour, in which an admin can raise the quota and finish the undo.'}
     admin.UndoInterval:
       type: object
       required: [before, after]
@@ -3193,6 +3194,7 @@ components:
         gap: {$ref: '#/components/schemas/backup.Gap'}
         index: {type: integer, format: uint64, minimum: 0}
         missing: {type: string, format: date-time, description: Missing is the time of a full backup that has disappeared from the destination.}
+        opened: {type: string, format: date-time, description: Opened is when the leader began the latest round in which it has opened every file of the chain. It is omitted until the first round has ended. A file that has become unreadable since then may still count as covered.}
         rivals: {type: array, description: Rivals are the histories that a copy or a relative of the cluster writes beside its own., items: {$ref: '#/components/schemas/backup.Rival'}}
         since: {type: string, format: date-time, description: time of the first consecutive failure.}
         state: {type: string, format: date-time, description: time of the newest full backup.}
