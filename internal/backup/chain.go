@@ -120,6 +120,7 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 	if c.schedule != nil && c.schedule.To == schedule.To && c.term == term && c.keys == keys {
 		// The destination is unchanged, so keep the chain and any full backup in progress.
 		c.schedule, c.store, c.checks, c.nextLog, c.nextFull = schedule, store, checks{allCost: c.checks.allCost, chainCost: c.checks.chainCost, crowded: c.checks.crowded, suspect: c.checks.suspect}, time.Time{}, time.Time{}
+		s.restartRotation() // The progress of the new schedule lacks the previous round.
 		return nil
 	}
 	s.cancelFull()

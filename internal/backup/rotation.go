@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -65,7 +66,7 @@ func (r *rotation) begin(p pass) {
 	}
 }
 
-// restartRotation begins a round at once, because the chain has another full backup.
+// restartRotation begins a round at once, because the chain or the schedule has changed.
 func (s *Service) restartRotation() {
 	r := &s.chain.rotation
 	*r = rotation{unusable: r.unusable}
@@ -123,17 +124,19 @@ func (s *Service) finishPass(p pass) error {
 	}
 
 	c, r := &s.chain, &s.chain.rotation
-	if p.before == 0 {
-		r.round = p.began
-	}
-	r.before, r.failures = p.next, 0
+	r.failures = 0
 	if len(p.unusable) == 0 {
+		if p.before == 0 {
+			r.round = p.began
+		}
+		r.before = p.next
 		if r.before == 0 {
 			s.updateProgress(func(p *backuptypes.Progress) { p.Opened = r.round.UTC() })
 		}
 		return nil
 	}
 
+	// The round stays where it is, because checkAll opens only some of these files again.
 	r.unusable = nil // A listing in the background may be reading the previous slice.
 	for _, f := range p.unusable[:min(len(p.unusable), maxUnusable)] {
 		r.unusable = append(r.unusable, f.Name)
@@ -180,11 +183,15 @@ func (s *Service) readAll(ctx context.Context, store blobstore.Store, unusable [
 		return plan, err
 	}
 
-	var files []*backupplan.File
 	for _, name := range unusable {
-		if f := plan.Cluster(name.Cluster).History(name.History).File(name); f != nil {
-			files = append(files, f)
+		f := plan.Cluster(name.Cluster).History(name.History).File(name)
+		if f == nil {
+			continue
+		}
+		// A file that now gets no answer is still unusable. An error would stop all further backups.
+		if err := plan.Open(ctx, store, []*backupplan.File{f}); err != nil && f.Problem == nil {
+			f.Problem = err
 		}
 	}
-	return plan, plan.Open(ctx, store, files)
+	return plan, cmp.Or(ctx.Err(), plan.Open(ctx, store, nil))
 }

@@ -175,6 +175,26 @@ func TestFileThatNeverAnswersIsReplaced(t *testing.T) {
 	}
 }
 
+func TestRefusedFileThatThenStopsAnsweringIsReplaced(t *testing.T) {
+	t.Parallel()
+	l := scheduledLeader(t)
+	middle := l.writeCovered()
+	l.writeCovered()
+	requests := 0
+	l.failOpens(func(name string) error {
+		if name != middle {
+			return nil
+		}
+		requests++
+		if requests > 2 { // A pass repeats a refused request once.
+			return fault.New(fault.Unavailable, "the object does not answer")
+		}
+		return &fs.PathError{Op: "open", Path: name, Err: fs.ErrPermission}
+	})
+
+	l.wantNewChain(time.Minute)
+}
+
 func TestOneUnansweredPassCausesNoFullBackup(t *testing.T) {
 	t.Parallel()
 	l := scheduledLeader(t)

@@ -3,8 +3,10 @@ package undo
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
-	"strconv"
+	"fmt"
 	"sync"
 	"time"
 
@@ -55,20 +57,24 @@ func Hold(ctx context.Context, send HoldSender, scope admintypes.UndoScope, revi
 	}, nil
 }
 
-// HoldStopped keeps the revision of an undo that a quota has stopped for admintypes.StoppedUndoTTL, and
+// HoldStopped keeps the history of an undo that a quota has stopped for admintypes.StoppedUndoTTL, and
 // reports whether it is held. The undo has left the quota full, so the next write of an application would
 // otherwise compact the history that has the remaining keys.
-func HoldStopped(ctx context.Context, send HoldSender, scope admintypes.UndoScope, revision int64) bool {
-	result, err := send(ctx, admintypes.UndoHold{UndoScope: scope, ID: stoppedID(revision), Revision: revision, Stopped: true})
+func (j *Job) HoldStopped(ctx context.Context, send HoldSender) bool {
+	result, err := send(ctx, j.stoppedHold(j.Oldest))
 	return err == nil && result.Held
 }
 
-// ReleaseStopped ends the hold of HoldStopped, if there is one, once an undo has written the remaining keys.
-func ReleaseStopped(ctx context.Context, send HoldSender, scope admintypes.UndoScope, revision int64) {
+// ReleaseStopped ends the hold of an earlier attempt at the same undo, if there is one.
+func (j *Job) ReleaseStopped(ctx context.Context, send HoldSender) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	_, _ = send(ctx, admintypes.UndoHold{UndoScope: scope, ID: stoppedID(revision)}) // Otherwise, the hold expires.
+	_, _ = send(ctx, j.stoppedHold(0)) // Otherwise, the hold expires.
 }
 
-// stoppedID is not random, because the command that finishes the undo must know it.
-func stoppedID(revision int64) string { return "stopped-" + strconv.FormatInt(revision, 10) }
+// stoppedHold derives its ID from what the undo writes. The command that finishes the undo therefore has
+// the same ID, and an undo of only some of the keys has another.
+func (j *Job) stoppedHold(revision int64) admintypes.UndoHold {
+	digest := sha256.Sum256(fmt.Appendf(nil, "%d %#v %t %v", j.Oldest, j.Selectors, j.PartialNames, j.UndoActions))
+	return admintypes.UndoHold{UndoScope: j.Scope(j.Selectors[0]), ID: hex.EncodeToString(digest[:]), Revision: revision, Stopped: true}
+}

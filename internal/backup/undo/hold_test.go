@@ -46,3 +46,23 @@ func TestUndoContinuesWithoutAHoldOnAnEarlierRelease(t *testing.T) {
 	}
 	release()
 }
+
+func TestOnlyTheSameUndoEndsTheHoldOfAStoppedUndo(t *testing.T) {
+	whole := func() Job { return Job{Selectors: []Selector{{Key: "a/"}, {Key: "b/"}}, Oldest: 7} }
+	stopped := new(whole()).stoppedHold(7)
+
+	if finishing := new(whole()).stoppedHold(0); finishing.ID != stopped.ID {
+		t.Errorf("the same undo ends the hold %s, want %s", finishing.ID, stopped.ID)
+	}
+	for name, change := range map[string]func(*Job){
+		"fewer prefixes":   func(j *Job) { j.Selectors = j.Selectors[:1] },
+		"another revision": func(j *Job) { j.Oldest++ },
+		"other actions":    func(j *Job) { j.RevertChanged = true },
+	} {
+		other := whole()
+		change(&other)
+		if other.stoppedHold(0).ID == stopped.ID {
+			t.Errorf("an undo with %s ends the hold", name)
+		}
+	}
+}

@@ -218,22 +218,10 @@ func (u *undoCommand) sendHold(ctx context.Context, h admintypes.UndoHold) (admi
 	return api.HoldUndo.Call(ctx, u.members, h)
 }
 
-// holdScope returns the keys that the caller must be allowed to write for a hold to take effect.
-func (u *undoCommand) holdScope() admintypes.UndoScope { return u.job.Scope(u.job.Selectors[0]) }
-
-// holdRemainder keeps the history for the command that finishes an undo which a quota has stopped. If err
-// is nil, this is such a command, and the history is no longer needed.
-func (u *undoCommand) holdRemainder(ctx context.Context, err error) {
-	if u.report.Source != "history" {
-		return
-	}
-	if err == nil {
-		undo.ReleaseStopped(ctx, u.sendHold, u.holdScope(), u.job.Oldest)
-		return
-	}
-
+// holdRemainder keeps the history for the command that finishes an undo which a quota has stopped.
+func (u *undoCommand) holdRemainder(ctx context.Context) {
 	until := cmdutil.Now().Add(admintypes.StoppedUndoTTL)
-	if lacksSpace(err) && undo.HoldStopped(ctx, u.sendHold, u.holdScope(), u.job.Oldest) {
+	if u.report.Source == "history" && u.job.HoldStopped(ctx, u.sendHold) {
 		u.report.HeldUntil = until.UTC().Truncate(time.Second)
 	}
 }
@@ -249,7 +237,7 @@ func (u *undoCommand) endHold() {
 
 // preview compares job.Then with the present. It holds the oldest revision that the undo reads.
 func (u *undoCommand) preview(ctx context.Context, oldest int64) (err error) {
-	u.release, err = undo.Hold(ctx, u.sendHold, u.holdScope(), oldest)
+	u.release, err = undo.Hold(ctx, u.sendHold, u.job.Scope(u.job.Selectors[0]), oldest)
 	if err != nil {
 		return err
 	}
@@ -286,11 +274,16 @@ func (u *undoCommand) finish(ctx context.Context) error {
 		return errors.Join(u.nothingMatches(), cmdutil.PrintIfJSON(u.cmd, r))
 	case r.Planned == 0:
 		fmt.Fprintln(w, "There is nothing to write.")
+		if !u.dryRun {
+			u.job.ReleaseStopped(ctx, u.sendHold)
+		}
 		return cmdutil.PrintIfJSON(u.cmd, r)
 	}
 
-	u.job.Write = func(ctx context.Context, changes admintypes.UndoWrite) (admintypes.UndoResult, error) {
-		return api.WriteUndo.Call(ctx, u.members, changes)
+	begun := false // A request without changes only checks the space.
+	u.job.Write = func(ctx context.Context, request admintypes.UndoWrite) (admintypes.UndoResult, error) {
+		begun = begun || len(request.Changes) > 0
+		return api.WriteUndo.Call(ctx, u.members, request)
 	}
 	if err := u.job.CheckSpace(ctx); err != nil {
 		fmt.Fprintln(w, "Nothing was changed.")
@@ -309,7 +302,13 @@ func (u *undoCommand) finish(ctx context.Context) error {
 	done, err := u.job.Apply(ctx)
 	p.End()
 	r.Written = &done
-	u.holdRemainder(ctx, err)
+
+	switch {
+	case err == nil && done.TooLarge == 0:
+		u.job.ReleaseStopped(ctx, u.sendHold)
+	case err != nil && begun && lacksSpace(err):
+		u.holdRemainder(ctx)
+	}
 	return errors.Join(u.printWritten(w, err), cmdutil.PrintIfJSON(u.cmd, r))
 }
 
@@ -391,7 +390,8 @@ func (u *undoCommand) printRemainder(w io.Writer, err error) error {
 	case lacksSpace(err) && u.report.Source == "history":
 		fmt.Fprintln(w, "Raise the quota first. Do not compact, because a compaction deletes the history that this undo needs.")
 		if until := u.report.HeldUntil; !until.IsZero() {
-			fmt.Fprintf(w, "That history is kept until %s. Meanwhile, writes fail if they need its room.\n", formatUndoTime(until))
+			fmt.Fprintf(w, "That history is kept until %s, unless a client such as kube-apiserver compacts.\n", formatUndoTime(until))
+			fmt.Fprintln(w, "Meanwhile, writes fail if they need its room.")
 		}
 	case errors.Is(err, mvcc.ErrCompacted):
 		return cmdutil.WithHint(err, "the history was compacted meanwhile, so that command reads the backups")

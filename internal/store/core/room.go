@@ -20,7 +20,7 @@ const spareShare = 50
 
 var (
 	errKeysFillStore = errors.New("core: the write does not fit into the quota even without history")
-	errHistoryHeld   = state.ErrNoSpace.WithHint("an unfinished undo needs the history that fills the store; raise limits.quota-bytes, or compact to give that undo up")
+	errHistoryHeld   = state.ErrNoSpace.WithHint("an unfinished undo needs the history that fills the store; raise limits.quota-bytes if that undo cannot finish")
 )
 
 // storeQuota holds the rules for Limits.QuotaBytes.
