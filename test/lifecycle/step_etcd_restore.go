@@ -178,7 +178,7 @@ func (w *world) swapOne() {
 	unchanged := w.freeze(h.data + "/member")
 	w.equip(todayBinaryName, h)
 	w.boot(h)
-	w.awaitRefusal("the other members are etcd's", "import etcd", h)
+	w.awaitRefusal("the other members are etcd's", "Stop etcd on all members", h)
 	unchanged()
 	w.equip(etcdBinaryName, h)
 	w.boot(h)
