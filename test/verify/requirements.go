@@ -55,8 +55,7 @@ var requirements = []requirement{
 	{name: "kubeadm", conda: "kubernetes-node"},
 	{name: "kubectl", conda: "kubernetes-client"},
 	{name: "kubelet", conda: "kubernetes-node"},
-	{name: "nomad", conda: "nomad=1.6.3"},                                                              // an open-source release
-	{name: "prometheus-consul", probe: "test -x " + condaDir + "/bin/prometheus", conda: "prometheus"}, // Debian's build lacks Consul discovery
+	{name: "nomad", conda: "nomad=1.6.3"}, // an open-source release
 	{name: "pwsh", conda: "powershell"},
 	{name: "rabbitmq-server", conda: "rabbitmq-server"},
 	{name: "tofu", conda: "opentofu"},
@@ -65,6 +64,13 @@ var requirements = []requirement{
 	{name: "npm", advice: "Put Node.js 26 or later in PATH."},
 	{name: "aws-encryption-provider", advice: "Put Kubernetes' aws-encryption-provider in PATH."},
 	{name: "vault", conda: "vault=v1.1.3"}, // an open-source release
+	{
+		// Debian's build lacks Consul discovery, and would come first in PATH.
+		name:     "prometheus-consul",
+		probe:    "test -x " + condaDir + "/bin/prometheus",
+		conda:    "prometheus",
+		variable: `PATH="$ROOT/` + toolDir + `:$ROOT/` + condaDir + `/bin:$PATH"`,
+	},
 
 	{
 		name:     "packages",
