@@ -289,7 +289,7 @@ var (
 	image = check{
 		name: "image-and-chart", command: suiteTest + "./e2e/packages",
 		needs: dockerNeeds + " amd64 cgroup-v1 cni coredns curl docker-compose helm iptables kube-apiserver kubeadm kubectl kubelet " +
-			"packages prometheus qemu-aarch64-static",
+			"packages packages-arm64 prometheus qemu-aarch64-static",
 	}
 
 	packagesLane = lane{

@@ -77,6 +77,12 @@ var requirements = []requirement{
 		build:    `rm -rf bin/packages; go -C tools/package run . build -arch "$(go env GOARCH)" -dist "$ROOT/bin/packages"`,
 		variable: `HOLDFAST_PACKAGES="$ROOT/bin/packages"`,
 	},
+	{
+		// With a cold cache, this build would use up the timeout of the test that needs it.
+		name:     "packages-arm64",
+		build:    `rm -rf bin/packages-arm64; go -C tools/package run . build -arch arm64 -dist "$ROOT/bin/packages-arm64"`,
+		variable: `HOLDFAST_PACKAGES_ARM64="$ROOT/bin/packages-arm64"`,
+	},
 	{name: "node_modules", build: "make test/console/node_modules"},
 	{name: "consul-template", build: install("test/compat/consul/template", "tool")},
 	{name: "etcdctl", build: `go -C test/compat/etcd build -o "$ROOT/` + toolDir + `/etcdctl" go.etcd.io/etcd/etcdctl/v3`},

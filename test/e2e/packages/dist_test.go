@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
@@ -14,11 +15,15 @@ import (
 // dist is a directory with the packages for one architecture.
 type dist string
 
-// currentPackages returns the packages of the working tree. It builds them unless they are for this
-// machine and HOLDFAST_PACKAGES names their directory.
+// currentPackages returns the packages of the working tree. It builds them unless HOLDFAST_PACKAGES
+// names their directory, or for another architecture a variable such as HOLDFAST_PACKAGES_ARM64.
 func currentPackages(t *testing.T, arch string) dist {
 	t.Helper()
-	if dir := os.Getenv("HOLDFAST_PACKAGES"); dir != "" && arch == runtime.GOARCH {
+	variable := "HOLDFAST_PACKAGES"
+	if arch != runtime.GOARCH {
+		variable += "_" + strings.ToUpper(arch)
+	}
+	if dir := os.Getenv(variable); dir != "" {
 		dir, err := filepath.Abs(dir)
 		testkit.Check(t, err)
 		return dist(dir)
