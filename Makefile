@@ -2,10 +2,12 @@
 GO      ?= go
 BIN     := bin/holdfast
 
-# Everything compiles with the flags of the release binary, and therefore shares its build cache.
+# Everything compiles with the flags of the release binary, and therefore shares its build cache. That
+# binary has no debug information; a debugger needs GOFLAGS=-gcflags=all=-dwarf=true.
+RELEASE_FLAGS := -trimpath -gcflags=all=-dwarf=false
 export CGO_ENABLED := 0
 export GOWORK := off
-export GOFLAGS := $(filter-out -trimpath,$(GOFLAGS)) -trimpath
+export GOFLAGS := $(RELEASE_FLAGS) $(filter-out $(RELEASE_FLAGS),$(GOFLAGS))
 export PATH := $(PATH):/usr/sbin:/sbin:$(CURDIR)/bin/conda/bin
 
 # A developer's settings for a real cluster must not reach the commands that tests run.

@@ -226,7 +226,9 @@ func compile(ctx context.Context, root string, src source, dir string) (string, 
 
 // goBuild builds a program of the module in dir. Whatever could change the bits is set here.
 func goBuild(ctx context.Context, dir, program, ldflags string, src source, binary string) error {
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w "+ldflags, "-o", binary, program)
+	// The compiler's flags match the Makefile's, so that both share the build cache.
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-gcflags=all=-dwarf=false", "-buildvcs=false",
+		"-ldflags=-s -w "+ldflags, "-o", binary, program)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+src.os, "GOARCH="+src.arch, "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOFIPS140=off",
 		"GOFLAGS=-mod=readonly", "GOWORK=off")

@@ -125,7 +125,7 @@ func program(t testkit.TB, name string, build func(path string) error) string {
 	return path
 }
 
-// goBuild uses the compiler flags of `make build`, so that both share the build cache.
+// goBuild shares the build cache of `make build`, whose other compiler flags it inherits in GOFLAGS.
 func goBuild(dir, path string, args ...string) error {
 	cmd := exec.Command("go", slices.Concat([]string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-o", path}, args)...)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
