@@ -11,9 +11,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// resignTime is how long a leaving server tries to give up its vote. The rest of the shutdown
-// timeout is needed for leaving gossip and closing.
-const resignTime = 4 * time.Second
+// resignTime returns how long a leaving server tries to give up its vote. It needs the other half of
+// the shutdown timeout for leaving gossip and closing.
+func resignTime(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return time.Until(deadline) / 2
+	}
+	return 4 * time.Second // A request to the HTTP API has no deadline.
+}
 
 // resign asks the cluster to remove this server's member before the agent leaves gossip. In a
 // two-server cluster, the remaining server would have no quorum to remove the member afterwards.
@@ -24,7 +29,7 @@ func (a *Agent) resign(ctx context.Context) {
 	if n == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, resignTime)
+	ctx, cancel := context.WithTimeout(ctx, resignTime(ctx))
 	defer cancel()
 	var err error
 	for again := true; again; again = wait.For(ctx, leaderPeriod) {

@@ -200,7 +200,7 @@ func (m *Member) Leave() { m.checkStop(m.stop(true)) }
 func (m *Member) stop(leave bool) (err error) {
 	switch {
 	case m.Agent != nil:
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 		defer cancel()
 		err = m.Agent.Stop(ctx, leave)
 	case m.Node != nil:
