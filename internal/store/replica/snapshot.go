@@ -202,7 +202,7 @@ func (r *Replica) sendSnapshot(ctx context.Context, p *peer, term uint64, pinned
 		return fmt.Errorf("failed to look up the term of index %d: %w", at.index, err)
 	}
 	conf := confState(state.Members)
-	conn, _, _, err := r.peers.dial(ctx, p, linkSnapshots)
+	conn, _, _, err := r.peers.dial(ctx, p, linkSnapshots, helloTimeout)
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}

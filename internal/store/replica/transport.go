@@ -21,6 +21,7 @@ import (
 // Connection timeouts and limits.
 const (
 	helloTimeout   = 5 * time.Second
+	firstDialTime  = 2 * time.Second // replaces helloTimeout in a member's first dial to a peer
 	minBackoff     = 50 * time.Millisecond
 	quickBackoff   = 2 * time.Millisecond // replaces minBackoff after an established link has closed
 	maxBackoff     = time.Second
@@ -194,12 +195,15 @@ func (p *peer) dialNow() { wait.Signal(p.kick) }
 // maintainLink maintains the link to a peer, redialing with backoff whenever it fails.
 func (t *transport) maintainLink(ctx context.Context, p *peer) {
 	backoff, failures := wait.Backoff{First: minBackoff, Limit: maxBackoff}, 0
-	for ctx.Err() == nil {
+
+	// When members start together, a proxy may accept a connection for a peer that does not listen yet,
+	// and never answer it. Only another dial then reaches that peer.
+	for timeout := firstDialTime; ctx.Err() == nil; timeout = helloTimeout {
 		// This member may be a copy. A dial would then make the original cluster's members exit.
 		if !t.awaitForce(ctx, p) {
 			return
 		}
-		l, err := t.dialPeer(ctx, p)
+		l, err := t.dialPeer(ctx, p, timeout)
 		if err == nil {
 			t.logState(p, "connected")
 			t.mu.Lock()
@@ -265,8 +269,8 @@ func (t *transport) logState(p *peer, what string) {
 	}
 }
 
-func (t *transport) dialPeer(ctx context.Context, p *peer) (*link, error) {
-	conn, who, peer, err := t.dial(ctx, p, linkMessages)
+func (t *transport) dialPeer(ctx context.Context, p *peer, timeout time.Duration) (*link, error) {
+	conn, who, peer, err := t.dial(ctx, p, linkMessages, timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -277,7 +281,7 @@ var errNoAddress = errors.New("no known address")
 
 // dial connects to one of a peer's addresses, performs the handshake, and verifies the peer's
 // identity. It returns ECONNREFUSED only if every address has refused the connection.
-func (t *transport) dial(ctx context.Context, p *peer, kind byte) (net.Conn, policy.Principal, introduction, error) {
+func (t *transport) dial(ctx context.Context, p *peer, kind byte, timeout time.Duration) (net.Conn, policy.Principal, introduction, error) {
 	t.mu.Lock()
 	urls := p.urls
 	t.mu.Unlock()
@@ -286,7 +290,7 @@ func (t *transport) dial(ctx context.Context, p *peer, kind byte) (net.Conn, pol
 		return nil, policy.Principal{}, introduction{}, err
 	}
 	for _, url := range urls {
-		conn, who, peer, e := t.dialURL(ctx, p.id, url, kind)
+		conn, who, peer, e := t.dialURL(ctx, p.id, url, kind, timeout)
 		if e == nil {
 			return conn, who, peer, nil
 		}
@@ -300,8 +304,8 @@ func (t *transport) dial(ctx context.Context, p *peer, kind byte) (net.Conn, pol
 	return nil, policy.Principal{}, introduction{}, err
 }
 
-func (t *transport) dialURL(ctx context.Context, id uint64, url string, kind byte) (net.Conn, policy.Principal, introduction, error) {
-	ctx, cancel := context.WithTimeout(ctx, wait.AllowLookup(url, helloTimeout))
+func (t *transport) dialURL(ctx context.Context, id uint64, url string, kind byte, timeout time.Duration) (net.Conn, policy.Principal, introduction, error) {
+	ctx, cancel := wait.WithTimeout(ctx, timeout, url)
 	defer cancel()
 	conn, err := t.r.o.Dial(ctx, id, url)
 	if err != nil {

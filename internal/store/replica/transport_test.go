@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -354,4 +355,32 @@ func TestListFollowsLink(t *testing.T) {
 			t.Errorf("the list says %s: the link stays: %v, want %v; addresses %q", url, got, stays, p.urls)
 		}
 	}
+}
+
+// A proxy can accept a connection for a member that does not listen yet, and never answer it.
+func TestUnansweredFirstDialIsRepeatedEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2)
+		c.put(c.leader(1, 2), "a")
+		restarted := c.nodes[1]
+		testkit.Check(t, restarted.kill())
+
+		dials := make(chan time.Time, 2)
+		c.opened = func(*Store) {
+			restarted.opts.Dial = func(ctx context.Context, _ uint64, _ string) (net.Conn, error) {
+				select {
+				case dials <- time.Now():
+				default:
+				}
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+		}
+		testkit.Check(t, c.restart(restarted, restarted.fs))
+
+		first, second := <-dials, <-dials
+		if waited := second.Sub(first); waited > firstDialTime+maxBackoff {
+			t.Errorf("the second dial began %s after the first, want about %s", waited, firstDialTime)
+		}
+	})
 }
