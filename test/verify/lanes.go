@@ -100,7 +100,7 @@ var (
 		name: "kernel", command: suiteTest + "-exec 'unshare --mount' -parallel 3 ./kernel",
 		needs: "root amd64 fuse debootstrap mkfs.ext4 qemu-system-x86_64 packages",
 	}
-	operations = check{name: "operations", command: suiteTest + "-parallel 4 ./e2e/faults", needs: "root"}
+	operations = check{name: "operations", command: suiteTest + "-parallel 4 ./e2e/faults", needs: "root ip"}
 
 	// etcd's suites listen on fixed ports.
 	robustness      = check{name: "robustness", command: "go -C test/compat/robustness run .", summary: `^scenarios passed: .*`, alone: true}
