@@ -43,6 +43,23 @@ func (l *leader) failOpens(fail func(name string) error) {
 	l.chain.store = store
 }
 
+// failMiddleFile adds two files to the chain, and returns the name of the first. Each attempt to open
+// that file returns the result of fail.
+func (l *leader) failMiddleFile(fail func(name string) error) (middle string) {
+	l.t.Helper()
+	middle = l.writeCovered()
+	l.writeCovered()
+	l.failOpens(func(name string) error {
+		if name != middle {
+			return nil
+		}
+		return fail(name)
+	})
+	return middle
+}
+
+var errNoAnswer = fault.New(fault.Unavailable, "the object does not answer")
+
 // runFor runs the schedule for the given time, or until stop returns true.
 func (l *leader) runFor(d time.Duration, stop func() bool) {
 	l.t.Helper()
@@ -143,14 +160,7 @@ func TestFileThatNeverAnswersIsReplaced(t *testing.T) {
 			for i := range others {
 				l.store.add(map[string][]byte{fmt.Sprintf("%016x-other-%d", l.o.Cluster, i): []byte("x")})
 			}
-			middle := l.writeCovered()
-			l.writeCovered()
-			l.failOpens(func(name string) error {
-				if name == middle {
-					return fault.New(fault.Unavailable, "the object does not answer")
-				}
-				return nil
-			})
+			middle := l.failMiddleFile(func(string) error { return errNoAnswer })
 			before, failing := l.Progress(), l.clock()
 
 			l.runFor(10*time.Minute, func() bool {
@@ -178,16 +188,11 @@ func TestFileThatNeverAnswersIsReplaced(t *testing.T) {
 func TestRefusedFileThatThenStopsAnsweringIsReplaced(t *testing.T) {
 	t.Parallel()
 	l := scheduledLeader(t)
-	middle := l.writeCovered()
-	l.writeCovered()
 	requests := 0
-	l.failOpens(func(name string) error {
-		if name != middle {
-			return nil
-		}
+	l.failMiddleFile(func(name string) error {
 		requests++
 		if requests > 2 { // A pass repeats a refused request once.
-			return fault.New(fault.Unavailable, "the object does not answer")
+			return errNoAnswer
 		}
 		return &fs.PathError{Op: "open", Path: name, Err: fs.ErrPermission}
 	})
@@ -198,18 +203,13 @@ func TestRefusedFileThatThenStopsAnsweringIsReplaced(t *testing.T) {
 func TestOneUnansweredPassCausesNoFullBackup(t *testing.T) {
 	t.Parallel()
 	l := scheduledLeader(t)
-	middle := l.writeCovered()
-	l.writeCovered()
 	failures := 0
-	l.failOpens(func(name string) error {
-		if name != middle {
-			return nil
-		}
+	l.failMiddleFile(func(string) error {
 		failures++
 		if failures%maxFailedPasses == 0 {
 			return nil
 		}
-		return fault.New(fault.Unavailable, "the object does not answer")
+		return errNoAnswer
 	})
 
 	l.runFor(10*time.Minute, func() bool { return false })
@@ -251,15 +251,11 @@ func TestTransientReadErrorsCauseNoFullBackup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := scheduledLeader(t)
-			middle := l.writeCovered()
-			l.writeCovered()
 			var began time.Time
 			failures := 0
-			l.failOpens(func(name string) error {
+			l.failMiddleFile(func(name string) error {
 				since := l.clock().Sub(began)
 				switch {
-				case name != middle:
-					return nil
 				case since > 20*time.Second:
 					began = l.clock()
 				case since >= c.lasts:
