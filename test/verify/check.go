@@ -38,6 +38,9 @@ type check struct {
 	minutes int
 	// openEnded checks try new seeds for the time that they are given.
 	openEnded bool
+	// repeatWhole means that a test's own command would not repeat its failure, because that command
+	// lacks a setting of the check.
+	repeatWhole bool
 	// eachTestOf is a directory. The check stands for one check for each test of that package, whose
 	// name replaces testName in the command.
 	eachTestOf string

@@ -67,7 +67,7 @@ func addFound(root string, res result) error {
 	known := strings.Split(string(text), "\n")
 
 	commands := res.reruns
-	if len(commands) == 0 {
+	if len(commands) == 0 || res.repeatWhole {
 		commands = []string{res.command} // A test of a fixed size is its own case.
 	}
 	// One bug can fail hundreds of seeds, and the gate has no time for all of them.

@@ -168,6 +168,9 @@ const (
 	consulSuite = `go -C test/compat/consul run ./conformance -binary "$HOLDFAST_BIN"`
 )
 
+// Kubernetes' storage suite skips these scenarios for every store other than its watch cache.
+const watchCacheScenarios = `/RunTestWatchResync/compact=0/.*sendInitialEvents=true,_RV=beforeResync$`
+
 // lintTagged lints a module whose packages a build tag keeps out of `make lint`.
 func lintTagged(tag string) string {
 	return "go vet -tags " + tag + " .; GOGC=400 GOMEMLIMIT=4GiB staticcheck -tags " + tag + " .; "
@@ -178,7 +181,7 @@ var (
 	conformance    = check{name: "conformance", command: etcdSuite, summary: `^\d+ passed, \d+ failed, \d+ skipped`}
 	conformanceE2E = check{name: "conformance-e2e", command: etcdSuite + " -suite e2e -apart 4", needs: "root curl ip", summary: `^of \d+ tests .*`}
 	besideEtcd     = check{name: "beside-etcd", command: suiteTest + "-parallel 4 ./e2e/upstream"}
-	k8sStorage     = check{name: "k8s-storage", command: kubernetesTest + only("TestStorage")}
+	k8sStorage     = check{name: "k8s-storage", command: kubernetesTest + only("TestStorage"), inapplicable: watchCacheScenarios}
 	apiserver      = check{
 		name:    "apiserver",
 		command: "cd test/compat/apiserver; " + lintTagged("kubernetes") + packageTest + "-tags kubernetes -skip '^(TestStorage|TestLoad)$'",
@@ -343,12 +346,12 @@ var raceLane = lane{
 		{
 			name:    "race-detector",
 			command: "HOLDFAST_FULL=0; " + raceTest + "-timeout 90m ./...",
-			needs:   packageNeeds + " gcc", inapplicable: packageSkips, minutes: 26,
+			needs:   packageNeeds + " gcc", inapplicable: packageSkips, minutes: 26, repeatWhole: true,
 		},
 		{
 			name:    "fips",
 			command: fipsMode + "HOLDFAST_FULL=0; " + packageTest + "-parallel 8 ./...; " + suiteTest + "-parallel 8 ./smoke ./e2e ./upgrade",
-			needs:   packageNeeds, inapplicable: packageSkips, minutes: 18,
+			needs:   packageNeeds, inapplicable: packageSkips, minutes: 18, repeatWhole: true,
 		},
 		{name: "fuzz", command: ".ci/fuzz", summary: `^\d+ targets: .*`, openEnded: true, minutes: 3},
 	},

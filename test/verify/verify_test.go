@@ -325,3 +325,18 @@ func TestFailureOfTheSearchFailsTheGateUntilItIsFixed(t *testing.T) {
 	write(t, o, "bin/fixed", "")
 	testkit.Check(t, runGate(t.Context(), o, all))
 }
+
+func TestFoundCaseKeepsTheSettingsOfItsCheck(t *testing.T) {
+	o := newRepository(t)
+	race := check{name: "race", command: `RACE=1; echo "rerun: true"; false`, repeatWhole: true}
+	all := []lane{{name: "a", search: []check{race}}}
+
+	if runSearch(t.Context(), o, all) == nil {
+		t.Fatal("the search passed")
+	}
+
+	wantText(t, read(t, o, foundFile), "RACE=1")
+	if runGate(t.Context(), o, all) == nil {
+		t.Error("the gate passed before the fix")
+	}
+}
