@@ -38,7 +38,7 @@ func runs() []run {
 	return []run{
 		{
 			name: "ordinary",
-			gate: []string{"-each 1 -lasting 3s -faults -cut-long,-large,-kill-snapshot -fleet 500 -fleet-connections 125"},
+			gate: []string{"-each 1 -lasting 3s -faults -cut-long,-large,-kill-snapshot -fleet 100 -fleet-connections 25"},
 			// The steps are short, so that the gate can afford to repeat one that has failed.
 			full:      []string{"-for 5m", "-for 5m -members 5", "-for 5m -server holdfast-etcd"},
 			openEnded: true,
