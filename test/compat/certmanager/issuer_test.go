@@ -164,6 +164,7 @@ func order(t *testing.T, client *acme.Client, certificate *cmapi.Certificate, op
 	testkit.Check(t, err)
 	sameKey, err := pki.PublicKeyMatchesCertificate(key.Public(), leaf)
 	testkit.Check(t, err)
+	//lint:ignore SA1019 cert-manager's own controller compares the names with this function.
 	if fields := pki.FuzzyX509AltNamesMatchSpec(leaf, certificate.Spec); !sameKey || len(fields) > 0 {
 		t.Errorf("the certificate has the requested key: %t, and differs in %q", sameKey, fields)
 	}
