@@ -148,14 +148,14 @@ func seeds(ctx context.Context, targets []target, all bool) error {
 		return err
 	}
 	fmt.Printf("running the seeds and corpora of %d targets in %d packages, with coverage\n", len(targets), len(dirs))
-	if _, err := gocmd(ctx, nil, append([]string{"test", "-count=1", "-run", "^Fuzz", "-coverpkg=./internal/...,./cmd/...", "-coverprofile=" + profile}, dirs...)...); err != nil {
+	if _, err := gocmd(ctx, nil, append([]string{"test", "-vet=off", "-count=1", "-run", "^Fuzz", "-coverpkg=./internal/...,./cmd/...", "-coverprofile=" + profile}, dirs...)...); err != nil {
 		return err
 	}
 	if !all {
 		fmt.Println("all pass")
 		return nil
 	}
-	out, err := gocmd(ctx, []string{"HOLDFAST_FUZZ_COVERAGE=" + profile}, "test", "-count=1", "-v", "-run", "TestEveryDecoderIsFuzzed", "./internal/testutil/archtest")
+	out, err := gocmd(ctx, []string{"HOLDFAST_FUZZ_COVERAGE=" + profile}, "test", "-vet=off", "-count=1", "-v", "-run", "TestEveryDecoderIsFuzzed", "./internal/testutil/archtest")
 	if err != nil {
 		return err
 	}
