@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -67,5 +68,24 @@ func FuzzKept(f *testing.F) {
 				t.Errorf("%+v became %+v (%v)", i, again, err)
 			}
 		})
+	})
+}
+
+// FuzzLiteralTarget checks that no spelling of an IP address hides it from the confinement of checks.
+func FuzzLiteralTarget(f *testing.F) {
+	for _, target := range []string{"10.0.0.1:80", "[::ffff:127.0.0.1]:80", "[fe80::1%eth0]:1", "LOCALHOST:80", ":80", "db:80/x", "%"} {
+		f.Add(target)
+	}
+	f.Fuzz(func(t *testing.T, target string) {
+		fuzztest.Limit(t, len(target))
+		literal, err := netip.ParseAddrPort(target)
+		plain := err == nil && literal.Addr().Zone() == ""
+
+		for _, def := range []CheckDefinition{{HTTP: "http://" + target}, {TCP: target}, {UDP: target}, {GRPC: target}} {
+			got, ok := def.literalTarget()
+			if want := literal.Addr().Unmap(); plain && (!ok || got != want) {
+				t.Errorf("a %s check of %q has the target %v (%t), want %v", def.kind(), target, got, ok, want)
+			}
+		}
 	})
 }

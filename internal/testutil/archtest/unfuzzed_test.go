@@ -136,6 +136,7 @@ var unfuzzed = map[string]string{
 	"(*internal/backup.Service).readJSON":                ownRow,
 	"internal/pki/authority.resealAuthKey":               ownRow,
 	"internal/store/core.readAutopilot":                  ownRow,
+	"internal/store/core.readHolds":                      ownRow,
 	"(*internal/backup.Service).readPlan":                "passes file names to backupfile.ParseName and headers to backupfile.ReadInfo, which have a target",
 	"internal/backup/backupplan.Read":                    "passes file names to backupfile.ParseName and headers to backupfile.ReadInfo, which have a target",
 	"internal/backup/backupplan.ReadNames":               "passes file names to backupfile.ParseName, which has a target",
