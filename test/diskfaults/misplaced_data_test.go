@@ -29,11 +29,20 @@ func TestMisplacedDataIsDetectedOrHarmless(t *testing.T) {
 			s.judgeSubstitution(t, current, x)
 		}
 	})
+	s.run("stale-blocks", func(t *testing.T) {
+		stale := staleBlocks(current, older)
+		if len(stale) == 0 {
+			t.Fatal("no block has changed since the older copy")
+		}
+		for _, x := range stale {
+			s.judgeSubstitution(t, current, x)
+		}
+	})
 	for batch := range sample.Pick(3, 30) {
 		s.run(fmt.Sprint("blocks-", batch), func(t *testing.T) {
 			rng := newRand(t)
 			for range 50 {
-				for _, x := range blockSubstitutions(current, older, rng) {
+				for _, x := range blockSubstitutions(current, rng) {
 					s.judgeSubstitution(t, current, x)
 				}
 			}
@@ -122,9 +131,34 @@ func (s *sweep) judgeSubstitution(t *testing.T, o *original, x substitution) {
 	}
 }
 
-// blockSubstitutions draws a block. It replaces it with a block of any file, replaces it with its older
-// content, and exchanges it with a block of the same file.
-func blockSubstitutions(current, older *original, rng *rand.Rand) []substitution {
+// staleBlocks gives each block that has changed its older content, as if the disk had lost its writes.
+func staleBlocks(current, older *original) (all []substitution) {
+	const size = 4096
+	for _, f := range current.files {
+		now := readFile(current.disk, f.path)
+		before := make([]byte, len(now)) // A block that was never written reads as zeros.
+		copy(before, readFile(older.disk, f.path))
+
+		for at := int64(0); at < f.used; at += size {
+			end := min(at+size, int64(len(now)))
+			if bytes.Equal(before[at:end], now[at:end]) {
+				continue
+			}
+			all = append(all, substitution{
+				kind:       "stale block",
+				detail:     fmt.Sprintf("(at %d of %d)", at, f.used),
+				path:       f.path,
+				content:    slices.Concat(now[:at], before[at:end], now[end:]),
+				changesEnd: end >= f.used,
+			})
+		}
+	}
+	return all
+}
+
+// blockSubstitutions draws a block. It replaces it with a block of any file, and exchanges it with a
+// block of the same file.
+func blockSubstitutions(current *original, rng *rand.Rand) []substitution {
 	files := slices.DeleteFunc(slices.Clone(current.files), func(f file) bool { return f.used < sectorSize })
 	size := oneOf[int64](rng, 512, 512, 4096, 16400)
 	drawOffset := func(f file) int64 { return rng.Int64N((f.used+size-1)/size) * size }
@@ -143,10 +177,7 @@ func blockSubstitutions(current, older *original, rng *rand.Rand) []substitution
 		return x
 	}
 
-	all := []substitution{
-		replace("block of another file", block(readFile(current.disk, source.path), from)),
-		replace("stale block", block(readFile(older.disk, target.path), at)),
-	}
+	all := []substitution{replace("block of another file", block(readFile(current.disk, source.path), from))}
 	if first, second := block(content, at), block(content, other); len(first) == len(second) {
 		x := replace("exchanged blocks", second)
 		copy(x.content[other:], first)
