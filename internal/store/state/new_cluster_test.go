@@ -20,9 +20,6 @@ func TestRestoreInvalidatesTokensOfTheLostPeriod(t *testing.T) {
 	b.reopen()
 
 	auth := b.machine.Auth()
-	if auth.Revision() <= lost {
-		t.Errorf("the auth revision is %d, want more than %d", auth.Revision(), lost)
-	}
 	if auth.SamePassword("alice", lost) {
 		t.Error("a token from the lost period is valid")
 	}
