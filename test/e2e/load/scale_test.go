@@ -98,13 +98,19 @@ func TestMillionKeysStayWithinLimits(t *testing.T) {
 	t.Logf("the page with a key of 100,000 versions in it: median %v", d)
 	mark(t, "page beside a hot key", d, 5*time.Millisecond)
 
-	c.Members[0].Kill()
-	began = time.Now()
-	c.Members[0].Start()
-	took := time.Since(began)
-	t.Logf("start after kill -9: %v", took.Round(time.Millisecond))
-	mark(t, "start after kill -9", took, time.Second)
-	cl = c.Dial()
+	restart := func(what string, limit time.Duration) {
+		c.Members[0].Kill()
+		began := time.Now()
+		c.Members[0].Start()
+		took := time.Since(began)
+		t.Logf("%s: %v", what, took.Round(time.Millisecond))
+		mark(t, what, took, limit)
+		cl = c.Dial()
+	}
+
+	// This start also replays those puts that the storage engine has not flushed, whose number varies
+	// from run to run. Its limit is that of the guarantee, without the allowance for replay.
+	restart("start after kill -9 and a burst of writes", 2*time.Second)
 	page(0)
 	t.Logf("anonymous memory after the start: %d MB", anonymous(t, c.Members[0].Process)>>20)
 
@@ -139,6 +145,9 @@ func TestMillionKeysStayWithinLimits(t *testing.T) {
 	if mem > 300<<20 {
 		t.Errorf("anonymous memory %d MB: more than 300 MB", mem>>20)
 	}
+
+	// The defragmentation has flushed all writes, so only the size of the store can delay this start.
+	restart("start after kill -9", time.Second)
 }
 
 func mark(t *testing.T, what string, got, limit time.Duration) {
