@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 
 import { hostile, openUI, shutDown } from "./browser.js";
-import { send, startAgent, startServer } from "./clusters.js";
+import { pool, send, startAgent, startServer } from "./clusters.js";
 import { newDirectory } from "./processes.js";
 
 /** @import { Tab } from "./browser.js" */
@@ -30,7 +30,7 @@ before(async () => {
     "--consul-kv-rw", "config/", "--consul-sessions", "--out", dir,
   );
   const [cert, key, ca] = ["cert.pem", "key.pem", "ca.pem"].map((name) => readFileSync(join(dir, name)));
-  shop = new Agent({ cert, key, ca, keepAlive: true });
+  shop = new Agent({ ...pool, cert, key, ca });
 });
 after(shutDown);
 

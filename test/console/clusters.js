@@ -9,6 +9,12 @@ import { Process, environment, newDirectory, newHost, run, until } from "./proce
 
 const ready = /ready to serve client requests/;
 
+/**
+ * The options of a pool of connections. It drops an idle connection long before a member does,
+ * because a request fails if the member closes its connection at that moment.
+ */
+export const pool = { keepAlive: true, maxSockets: 16, timeout: 10_000 };
+
 /** One server process, and the commands of a user on its host. */
 export class Host {
   /** @param {string} name */
@@ -26,7 +32,7 @@ export class Host {
     this.clientURL = "";
     this.consulURL = "";
     /** @type {http.Agent} */
-    this.connections = new http.Agent({ keepAlive: true, maxSockets: 16 });
+    this.connections = new http.Agent(pool);
   }
 
   /**
@@ -39,7 +45,7 @@ export class Host {
     if (this.args[0] !== "consul") await this.process.expect(ready);
     if (this.args[0] === "server") {
       const [cert, key, ca] = this.credentials().map((file) => readFileSync(file));
-      this.connections = new https.Agent({ keepAlive: true, maxSockets: 16, cert, key, ca });
+      this.connections = new https.Agent({ ...pool, cert, key, ca });
     }
     if (!this.consulURL) return;
     const { child } = this.process;
