@@ -85,11 +85,8 @@ func (t *transport) connect(ctx context.Context, p *peer) net.Conn {
 	t.mu.Lock()
 	urls := p.urls
 	t.mu.Unlock()
-	timeout := helloTimeout
-	for _, url := range urls {
-		timeout = wait.AllowLookup(url, timeout)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+
+	ctx, cancel := wait.WithTimeout(ctx, helloTimeout, urls...)
 	defer cancel()
 	for _, url := range urls {
 		conn, err := t.r.o.Dial(ctx, p.id, url)

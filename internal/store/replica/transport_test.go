@@ -379,8 +379,8 @@ func TestUnansweredFirstDialIsRepeatedEarly(t *testing.T) {
 		testkit.Check(t, c.restart(restarted, restarted.fs))
 
 		first, second := <-dials, <-dials
-		if waited := second.Sub(first); waited > firstDialTime+maxBackoff {
-			t.Errorf("the second dial began %s after the first, want about %s", waited, firstDialTime)
+		if waited := second.Sub(first); waited > 3*time.Second {
+			t.Errorf("the second dial began %s after the first, want at most 3s", waited)
 		}
 	})
 }
