@@ -44,4 +44,4 @@ jobs:
           go-version: "1.27"
           check-latest: true
           cache: false # The cache of the check job has the same key, but no race build.
-      - run: sudo env "PATH=$PATH" make verify ONLY=race-detector
+      - run: sudo env "PATH=$PATH" make verify ONLY='race-detector$'

@@ -19,7 +19,7 @@ jobs:
         command:
           - verify LANE=models
           - verify LANE=disks
-          - verify LANE=faults ONLY='lab-|operations|robustness|found-'
+          - verify LANE=faults ONLY='lab-|operations|robustness'
           - verify LANE=load
           - verify LANE=upstream
           - verify LANE=programs

@@ -39,6 +39,7 @@ func readFound(root string, all []lane) ([]task, error) {
 		t.name = check + foundMark + strconv.Itoa(i+1)
 		t.summaryOptional = t.summary != "" && !strings.HasSuffix(command, t.command)
 		t.command = command
+		t.alone = true // The search runs one check at a time, so a case may depend on idle cores.
 		tasks = append(tasks, t)
 	}
 	return tasks, nil

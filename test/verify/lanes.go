@@ -273,10 +273,11 @@ var (
 var (
 	upgrade   = check{name: "upgrade", command: suiteTest + "-parallel 4 ./upgrade"}
 	migration = check{name: "migration", command: suiteTest + "-parallel 5 ./e2e/upgrades", needs: "etcd-3.4 openssl"}
+	yearOff   = check{name: "year-offline", command: packageTest + only("TestYearOff") + "./internal/server/membercert"}
 
 	upgradesLane = lane{
 		name:   "upgrades",
-		gate:   []check{upgrade, migration},
+		gate:   []check{upgrade, migration, yearOff},
 		search: []check{upgrade.full(35), migration.full(30)},
 	}
 )

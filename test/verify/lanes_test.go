@@ -80,7 +80,7 @@ func TestReliabilityPageNamesLanesThatExist(t *testing.T) {
 
 	for _, row := range rows {
 		for name := range strings.SplitSeq(strings.ReplaceAll(row[2], "`", ""), ", ") {
-			if _, err := selectLanes(options{lane: name}, lanes); err != nil && name != "CI" {
+			if _, err := selectLanes(options{lane: name}, lanes); err != nil {
 				t.Errorf("%s: %v", row[1], err)
 			}
 		}

@@ -336,6 +336,10 @@ func TestFoundCaseKeepsTheSettingsOfItsCheck(t *testing.T) {
 	}
 
 	wantText(t, read(t, o, foundFile), "RACE=1")
+	cases, err := readFound(o.root, all)
+	if err != nil || len(cases) != 1 || !cases[0].alone {
+		t.Errorf("got %+v and %v, want one case that runs alone", cases, err)
+	}
 	if runGate(t.Context(), o, all) == nil {
 		t.Error("the gate passed before the fix")
 	}
