@@ -27,11 +27,16 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 		if c != s.cluster {
 			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which is related to this cluster, but only to carry over keys and revocations", c.ID))
 		}
+		var copyEnds []time.Time
+		competing := c.Files.Competing()
 		for _, h := range s.cluster.LaterHistories(s.history, c) {
 			w := laterWalk{s: s, l: l, keys: keys, cluster: c.ID, at: after.Index, first: len(l.Unreadable)}
 			if h != s.history {
 				l.Carryover.nextHistory()
 				w.at, w.fresh = 0, true
+				if slices.Contains(competing, h.ID) {
+					copyEnds = append(copyEnds, h.Until())
+				}
 			}
 			if err := w.run(ctx, h); err != nil {
 				return err
@@ -47,7 +52,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after state.Position)
 			l.Unreadable[i].Cluster, l.Unreadable[i].Superseded = c.ID, superseded
 		}
 		if last := &l.coverage[len(l.coverage)-1]; last.cluster == c.ID {
-			last.superseded = superseded
+			last.superseded, last.copyEnds = superseded, copyEnds
 		}
 	}
 	s.reportUnread(l)

@@ -13,6 +13,10 @@ type coverage struct {
 	until      time.Time
 	replaced   bool // the newest file was written after a failover to another cluster
 	superseded bool // an admin has chosen another cluster
+
+	// copyEnds has the ends of the histories that were read and compete. Each may be that of a copy
+	// of the cluster which has stopped, while another copy has continued the backups.
+	copyEnds []time.Time
 }
 
 // record extends the coverage of a cluster to a file that was read. The files of a cluster must be
@@ -54,21 +58,25 @@ func (l *Loaded) outlived(cluster uint64) bool {
 
 // revocationsUntil returns the value of Loaded.RevocationsUntil for clusters that are sorted by age.
 // A replaced cluster keeps writing backups, but admins revoke access on its successor. Any other
-// cluster may have revoked access after its last backup, so the earliest end applies.
-func revocationsUntil(clusters []coverage) (until time.Time) {
+// cluster or copy may have revoked access after its last backup, so the earliest end applies.
+func revocationsUntil(clusters []coverage) time.Time {
+	var ends []time.Time
 	awaitsSuccessor := false
 	for _, c := range clusters {
 		if c.superseded {
 			continue
 		}
-		if awaitsSuccessor = c.replaced; !c.replaced && (until.IsZero() || c.until.Before(until)) {
-			until = c.until
+		ends = append(ends, c.copyEnds...)
+		if !c.replaced {
+			ends = append(ends, c.until)
 		}
+		awaitsSuccessor = c.replaced
 	}
-	if awaitsSuccessor {
+
+	if awaitsSuccessor || len(ends) == 0 {
 		return time.Time{}
 	}
-	return until
+	return earliest(ends...)
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
