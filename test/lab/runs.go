@@ -31,7 +31,8 @@ func runs() []run {
 		"-plant skip-sync -fleet 0 -for 1m -round 3s -faults power-all",
 		"-plant local-read -fleet 0 -for 1m -round 3s -faults cut-leader",
 		"-plant drop-event -fleet 0 -for 1m -round 3s -faults compact",
-		"-plant repropose -fleet 0 -for 2m -round 8s -faults reset-all,kill-leader",
+		// A reset must meet a proposal in flight, which is rare without the sites' round trips.
+		"-plant repropose -fleet 0 -for 2m -round 8s -faults reset-all -sites 3 -latency-samples 1",
 		"-plant poison -fleet 0 -each 2 -lasting 1s -faults poison,kill-all",
 	}
 	elections := []string{"-elections 1"}
