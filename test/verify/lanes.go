@@ -89,9 +89,13 @@ var disksLane = lane{
 	},
 }
 
-// laboratory returns a run of the laboratory.
+// laboratory returns a run of the laboratory. It gets its own mounts, because a namespace of another
+// check would keep a copy of its disks mounted, and a power failure would wait for that check to end.
 func laboratory(run string) check {
-	return check{name: "lab-" + run, command: "go -C test run ./lab -run " + run, needs: "root fuse ip iptables", summary: `^the run \S+ has passed`}
+	return check{
+		name: "lab-" + run, command: "go -C test run -exec 'unshare --mount' ./lab -run " + run,
+		needs: "root fuse ip iptables", summary: `^the run \S+ has passed`,
+	}
 }
 
 // Kills, pauses, partitions, clock steps and power failures of real processes.
