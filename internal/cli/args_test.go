@@ -60,7 +60,7 @@ func TestServiceUsage(t *testing.T) {
 		"restore b --service --data-dir d":                   "--data-dir cannot be combined",
 		"restore b --service --config c":                     "--config cannot be combined",
 		"restore b --service --peer-urls https://a:1":        "--peer-urls cannot be combined",
-		"follow --service --data-dir d":                      "--data-dir cannot be combined",
+		"standby run --service --data-dir d":                      "--data-dir cannot be combined",
 		"restore b --replace":                                "--replace requires --service",
 		"server --replace":                                   "--replace requires --service",
 		"server --service":                                   "requires either",
@@ -80,7 +80,7 @@ func TestOutputPathIsLocal(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"ca export web --out s3:/b/web":     "a path on this host",
-		"ca issue web --out json":           "--output json",
+		"cert issue web --out json":           "--output json",
 		"kms enroll api --out gs://b/certs": "a path on this host",
 	} {
 		root := newRoot("")

@@ -68,7 +68,7 @@ func TestNothingIsIssuedInVain(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{
-		{"ca", "issue", "web", "--name", "x", "--out"}, {"ca", "sign", "web", "--csr", csr, "--out"}, {"ca", "init", "web", "--mode", "external", "--csr-out"},
+		{"cert", "issue", "web", "--name", "x", "--out"}, {"ca", "sign", "web", "--csr", csr, "--out"}, {"ca", "create", "web", "--mode", "external", "--csr-out"},
 		{"kms", "enroll", "x", "--out"}, {"swarm", "bootstrap", "web", "--url", "https://x", "--dir"},
 	} {
 		asked, err := r.run(t, append(slices.Clone(args), filepath.Join(file, "below", "x"))...) // a file is no directory, for root neither
@@ -114,7 +114,7 @@ func TestKeysStayHere(t *testing.T) {
 		{[]string{"ca", "sign", "web", "--csr"}, key, 0},
 		{[]string{"ca", "accept", "web", "--cert"}, cert + key, 1},
 		{[]string{"ca", "accept", "web", "--cert"}, key, 0},
-		{[]string{"ca", "revoke", "web", "--cert"}, key + cert, 1},
+		{[]string{"cert", "revoke", "web", "--cert"}, key + cert, 1},
 	} {
 		file := filepath.Join(dir, "file.pem")
 		if err := os.WriteFile(file, []byte(c.data), 0o600); err != nil {

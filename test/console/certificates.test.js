@@ -26,8 +26,8 @@ let tab;
 before(async () => {
   host = await startServer({ consul: false });
   await Promise.all([
-    host.holdfast("ca", "init", "web"),
-    host.holdfast("ca", "init", "pending", "--mode", "external", "--subject", `/CN=${hostileName}`),
+    host.holdfast("ca", "create", "web"),
+    host.holdfast("ca", "create", "pending", "--mode", "external", "--subject", `/CN=${hostileName}`),
     importCA(host, "old", [
       { name: hostile, days: 2, hosts: [hostile, "b.example.com"] },
       { name: "moved.example.com", days: 4 },
@@ -246,7 +246,7 @@ test("the console follows a rotation of the cluster CA through all phases", asyn
 });
 
 test("a rotation of the services root leads to the CAs below it", async () => {
-  await host.holdfast("ca", "init", "below", "--mode", "internal");
+  await host.holdfast("ca", "create", "below", "--mode", "internal");
   await host.holdfast("rotate", "ca", "services");
   await visit("CAs");
   await tab.shows("holdfast rotate ca below");

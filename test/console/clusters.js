@@ -164,10 +164,10 @@ export async function startServer({ name = "m1", join: other, consul = true, arg
 export async function startStandby(primary) {
   const host = new Host("site-b");
   const out = join(host.dir, "admin");
-  await primary.holdfast("ca", "issue", "admin", "--name", host.name, "--out", out);
+  await primary.holdfast("cert", "issue", "admin", "--name", host.name, "--out", out);
   const credentials = ["--cacert", join(out, "ca.pem"), "--client-cert", join(out, "cert.pem"), "--client-key", join(out, "key.pem")];
-  host.process = new Process(["follow", "--endpoints", primary.clientURL, ...credentials, ...memberFlags(host)], host.env);
-  await until("the standby", () => host.holdfast("follow", "status", "--check", "--data-dir", join(host.dir, "data")));
+  host.process = new Process(["standby", "run", "--endpoints", primary.clientURL, ...credentials, ...memberFlags(host)], host.env);
+  await until("the standby", () => host.holdfast("standby", "status", "--check", "--data-dir", join(host.dir, "data")));
   return host;
 }
 

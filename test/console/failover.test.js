@@ -27,7 +27,7 @@ test("the pages of the previous cluster name its successor", async () => {
   const standby = await startStandby(primary);
   const tab = await openUI(primary);
   await tab.shows(/site-b\s+was seen following/);
-  await standby.holdfast("follow", "take-over", "--data-dir", join(standby.dir, "data"));
+  await standby.holdfast("standby", "promote", "--data-dir", join(standby.dir, "data"));
   await tab.go("keys/key?key=first");
   await tab.shows("previous value");
   await warns(tab, new RegExp(`The cluster at ${standby.clientURL} .* has taken over`));
@@ -39,7 +39,7 @@ test("the pages warn if a restored cluster responds at the same address", async 
   const host = await startServer({ consul: false });
   const [data, code, backup] = ["data", "code", "full.backup"].map((name) => join(host.dir, name));
   writeFileSync(code, await host.holdfast("backup", "recovery", "create"));
-  await host.holdfast("backup", backup);
+  await host.holdfast("backup", "create", backup);
   const tab = await openUI(host);
   await tab.shows("Members");
   await host.kill();

@@ -166,10 +166,10 @@ describe("one member", () => {
     const [dir, url] = [newDirectory(), `https://${newHost()}`];
     const [cert, key, ca] = host.credentials();
     const standby = new Process([
-      "follow", "--name", "dr-site", "--endpoints", host.clientURL, "--data-dir", join(dir, "data"), "--cacert", ca, "--client-cert", cert, "--client-key", key,
+      "standby", "run", "--name", "dr-site", "--endpoints", host.clientURL, "--data-dir", join(dir, "data"), "--cacert", ca, "--client-cert", cert, "--client-key", key,
       "--listen-client", `${url}:12379`, "--listen-peer", `${url}:12380`, "--listen-public", `${url}:12378`,
     ], environment(dir));
-    await host.holdfast("ca", "init", "web");
+    await host.holdfast("ca", "create", "web");
     await visit(tab, "Overview");
     await tab.shows("CA web");
     await tab.shows("dr-site was seen following");

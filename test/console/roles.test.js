@@ -61,8 +61,8 @@ describe("holdfast server", () => {
     await Promise.all([
       seedConsul(host),
       host.holdfast("token", "create"),
-      host.holdfast("ca", "issue", "shop", "--profile", "server", "--name", name, "--host", "*.shop.example.com", "--out", `${name}-shop`),
-      host.holdfast("ca", "issue", "client", "--name", name, "--out", name),
+      host.holdfast("cert", "issue", "shop", "--profile", "server", "--name", name, "--host", "*.shop.example.com", "--out", `${name}-shop`),
+      host.holdfast("cert", "issue", "client", "--name", name, "--out", name),
     ]);
   }
 

@@ -111,8 +111,8 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 	}
 	for _, command := range []string{
 		"access add program --etcd-rw /rw --etcd-ro /ro --consul-kv-rw rw/ --consul-kv-ro ro/ --service db --consul-sessions",
-		"access add twin --role agent", "ca issue client --name user --out user", "ca issue client --name stranger --out stranger",
-		"ca init web --mode self-signed", "ca grant web --to program --client",
+		"access add twin --role agent", "cert issue client --name user --out user", "cert issue client --name stranger --out stranger",
+		"ca create web --mode self-signed", "ca grant web --to program --client",
 		"ctl user add root --no-password", "ctl user grant-role root root", "ctl user add user --no-password", "ctl user grant-role user root",
 	} {
 		s.Must(strings.Fields(command)...)

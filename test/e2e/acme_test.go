@@ -26,7 +26,7 @@ func TestACMEOrderSurvivesLossOfLeader(t *testing.T) {
 	t.Parallel()
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
 	o := fixture.NewOrderer(t)
-	s.Must("ca", "init", "web", "--mode", "self-signed", "--san", "dns:**.example")
+	s.Must("ca", "create", "web", "--mode", "self-signed", "--san", "dns:**.example")
 	s.Must("ca", "acme", "web", "--on", "--resolver", o.Nameserver)
 	trust, _ := s.Issue("client", "lego")
 	trust.Certificates = nil

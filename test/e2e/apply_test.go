@@ -134,7 +134,7 @@ func TestStatusReportsDeclaredGrantUntilItIsRenewed(t *testing.T) {
 	h := clustertest.Start(t, clustertest.Server, 1).Admin
 	applyText(t, h, applyFile, 0)
 	h.Must("access", "add", "shop", "--out", h.Path("shop"))
-	h.Must("ca", "issue", "web", "--profile", "server", "--name", "shop.example.com", "--host", "shop.example.com", "--out", h.Path("tls"),
+	h.Must("cert", "issue", "web", "--profile", "server", "--name", "shop.example.com", "--host", "shop.example.com", "--out", h.Path("tls"),
 		"--client-cert", h.Path("shop", "cert.pem"), "--client-key", h.Path("shop", "key.pem"))
 	applyText(t, h, strings.Replace(applyFile, "ttl: 365d", "expires: "+time.Now().Add(-time.Hour).Format(time.RFC3339), 1), 3)
 	testkit.Until(t, "status reports the grant", func() bool {
@@ -143,7 +143,7 @@ func TestStatusReportsDeclaredGrantUntilItIsRenewed(t *testing.T) {
 	})
 	applyText(t, h, applyFile, 0)
 	h.Retry("status")
-	h.Must("ca", "renew", h.Path("tls"))
+	h.Must("cert", "renew", h.Path("tls"))
 }
 
 func TestApplyKeepsWhatAnAdminWithdrew(t *testing.T) {
@@ -166,8 +166,8 @@ func TestApplyKeepsWhatAnAdminWithdrew(t *testing.T) {
 	applyText(t, h, "subjects: {shop: {etcd-rw: [/shop/, /new/]}}", 0, "--name", "shop")
 
 	// A removal by an earlier release leaves only such a revocation.
-	h.Must("ca", "issue", "client", "--name", "former", "--out", h.Path("former"))
-	h.Must("ca", "revoke", "client", "--name", "former", "--reason", "privilegeWithdrawn")
+	h.Must("cert", "issue", "client", "--name", "former", "--out", h.Path("former"))
+	h.Must("cert", "revoke", "client", "--name", "former", "--reason", "privilegeWithdrawn")
 	applyText(t, h, "subjects: {former: {discover: true}}", 3, "--name", "former")
 
 	if r := applyText(t, h, "subjects: {pods: {absent: true}}", 0, "--name", "pods"); !r.Changed {

@@ -19,9 +19,9 @@ func TestOpenSSLAcceptsOutputOfEveryKindOfCA(t *testing.T) {
 	s.MustOpenSSL("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "corp.key", "-out", "corp.pem", "-days", "30", "-subj", "/CN=Corp", "-addext", "keyUsage=critical,keyCertSign,cRLSign")
 	testkit.Check(t, os.WriteFile(s.Path("ext.cnf"), []byte("basicConstraints=critical,CA:TRUE,pathlen:0\nkeyUsage=critical,keyCertSign,cRLSign\nsubjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n"), 0o600))
 	testkit.Check(t, os.WriteFile(s.Path("openssl.cnf"), []byte("[ca]\ndefault_ca=d\n[d]\ndatabase=index.txt\n"), 0o600))
-	s.Must("ca", "init", "self", "--mode", "self-signed", "--subject", "/C=DE/O=Example/CN=Self", "--key", "rsa2048", "--min-hash", "sha384")
-	s.Must("ca", "init", "inner", "--key", "p384")
-	s.Must("ca", "init", "ext", "--mode", "external", "--csr-out", "ext.csr")
+	s.Must("ca", "create", "self", "--mode", "self-signed", "--subject", "/C=DE/O=Example/CN=Self", "--key", "rsa2048", "--min-hash", "sha384")
+	s.Must("ca", "create", "inner", "--key", "p384")
+	s.Must("ca", "create", "ext", "--mode", "external", "--csr-out", "ext.csr")
 	s.MustOpenSSL("x509", "-req", "-in", "ext.csr", "-CA", "corp.pem", "-CAkey", "corp.key", "-CAcreateserial", "-days", "20", "-extfile", "ext.cnf", "-out", "ext.pem")
 	chain, err := os.ReadFile(s.Path("ext.pem"))
 	testkit.Check(t, err)
@@ -33,10 +33,10 @@ func TestOpenSSLAcceptsOutputOfEveryKindOfCA(t *testing.T) {
 		kind := []string{"rsa3072", "ed25519", "p521"}[i]
 		life := []string{"30d", "48h", "10d"}[i]
 		for _, holder := range []string{"good", "bad"} {
-			s.Must("ca", "issue", name, "--profile", "peer", "--name", holder, "--host", holder+".example.com,::1", "--key", kind, "--valid-for", life, "--out", name+"-"+holder)
+			s.Must("cert", "issue", name, "--profile", "peer", "--name", holder, "--host", holder+".example.com,::1", "--key", kind, "--ttl", life, "--out", name+"-"+holder)
 		}
 		testkit.Check(t, os.WriteFile(s.Path(name+"-chain.pem"), []byte(s.Must("ca", "show", name, "--output", "chain")), 0o600))
-		s.Must("ca", "revoke", name, "--cert", s.Path(name+"-bad", "cert.pem"), "--reason", "superseded")
+		s.Must("cert", "revoke", name, "--cert", s.Path(name+"-bad", "cert.pem"), "--reason", "superseded")
 		s.Must("ca", "crl", name, "--out", name+".crl")
 		s.Must("ca", "crl", name, "--output", "der", "--out", name+".der")
 		if out := s.MustOpenSSL("crl", "-in", name+".crl", "-CAfile", name+"-chain.pem", "-noout"); !strings.Contains(out, "verify OK") {
@@ -50,7 +50,7 @@ func TestOpenSSLAcceptsOutputOfEveryKindOfCA(t *testing.T) {
 			t.Errorf("%s: verifying a revoked certificate: got %v %s, want a refusal", name, err, out)
 		}
 		s.MustOpenSSL("verify", "-partial_chain", "-CAfile", name+"-good/ca.pem", name+"-good/cert.pem")
-		testkit.Check(t, os.WriteFile(s.Path("index.txt"), []byte(s.Must("ca", "certs", name, "--output", "openssl-index")), 0o600))
+		testkit.Check(t, os.WriteFile(s.Path("index.txt"), []byte(s.Must("cert", "list", name, "--output", "openssl-index")), 0o600))
 		for holder, want := range map[string]string{"good": "Valid (V)", "bad": "Revoked (R)"} {
 			serial := strings.TrimPrefix(strings.TrimSpace(s.MustOpenSSL("x509", "-in", name+"-"+holder+"/cert.pem", "-noout", "-serial")), "serial=")
 			if out, err := s.OpenSSL("ca", "-config", "openssl.cnf", "-status", serial); err != nil && !strings.Contains(out, want) || !strings.Contains(out, want) {
@@ -59,8 +59,8 @@ func TestOpenSSLAcceptsOutputOfEveryKindOfCA(t *testing.T) {
 		}
 	}
 	// Authorities of one root do not vouch for each other's.
-	s.Must("ca", "init", "second")
-	s.Must("ca", "issue", "second", "--profile", "client", "--name", "x", "--out", "second-x")
+	s.Must("ca", "create", "second")
+	s.Must("cert", "issue", "second", "--profile", "client", "--name", "x", "--out", "second-x")
 	if out, err := s.OpenSSL("verify", "-partial_chain", "-CAfile", "inner-good/ca.pem", "-untrusted", "second-x/cert.pem", "second-x/cert.pem"); err == nil {
 		t.Errorf("ca.pem of one CA accepts another CA's certificate, want a refusal: %s", out)
 	}
@@ -71,27 +71,27 @@ func TestOpenSSLAcceptsOutputOfEveryKindOfCA(t *testing.T) {
 func refusals(s *fixture.TestCluster) {
 	s.T.Helper()
 	s.MustOpenSSL("req", "-new", "-newkey", "rsa:2048", "-nodes", "-keyout", "k.pem", "-subj", "/CN=x", "-out", "x.csr")
-	s.Admin.Refused([]string{"ca", "init", "BAD"}, "a-z")
-	s.Admin.Refused([]string{"ca", "init", "self"}, "exists", "holdfast ca show self")
-	s.Admin.Refused([]string{"ca", "init", "m", "--mode", "root"}, "internal, self-signed or external")
-	s.Admin.Refused([]string{"ca", "init", "m", "--csr-out", "f"}, "--csr-out")
-	s.Admin.Refused([]string{"ca", "init", "m", "--field", "commonName"}, "FIELD=match")
-	s.Admin.Refused([]string{"ca", "init", "m", "--min-hash", "sha1"}, "SHA-1")
-	s.Admin.Refused([]string{"ca", "init", "m", "--valid-for", "soon"}, "--valid-for")
-	s.Admin.Refused([]string{"ca", "issue", "self", "--profile", "server"}, "--name or --subject")
-	s.Admin.Refused([]string{"ca", "issue", "self", "--profile", "nothing", "--name", "x", "--out", "n"}, "no profile")
-	s.Admin.Refused([]string{"ca", "issue", "self", "--name", "x", "--out", "n"}, "select a profile for the certificate with --profile", "docker-engine")
+	s.Admin.Refused([]string{"ca", "create", "BAD"}, "a-z")
+	s.Admin.Refused([]string{"ca", "create", "self"}, "exists", "holdfast ca show self")
+	s.Admin.Refused([]string{"ca", "create", "m", "--mode", "root"}, "internal, self-signed or external")
+	s.Admin.Refused([]string{"ca", "create", "m", "--csr-out", "f"}, "--csr-out")
+	s.Admin.Refused([]string{"ca", "create", "m", "--field", "commonName"}, "FIELD=match")
+	s.Admin.Refused([]string{"ca", "create", "m", "--min-hash", "sha1"}, "SHA-1")
+	s.Admin.Refused([]string{"ca", "create", "m", "--ttl", "soon"}, "--ttl")
+	s.Admin.Refused([]string{"cert", "issue", "self", "--profile", "server"}, "--name or --subject")
+	s.Admin.Refused([]string{"cert", "issue", "self", "--profile", "nothing", "--name", "x", "--out", "n"}, "no profile")
+	s.Admin.Refused([]string{"cert", "issue", "self", "--name", "x", "--out", "n"}, "select a profile for the certificate with --profile", "docker-engine")
 	if _, err := os.Stat(s.Path("n")); err == nil {
 		s.T.Error("a refused issue leaves files behind")
 	}
 	s.Admin.Refused([]string{"ca", "sign", "self", "--profile", "server"}, "--csr")
 	s.Admin.Refused([]string{"ca", "sign", "nobody", "--profile", "server", "--csr", "x.csr"}, "no CA with that name", "holdfast ca list")
 	s.Admin.Refused([]string{"ca", "sign", "self", "--profile", "server", "--csr", "k.pem", "--host", "x"}, "a PRIVATE KEY where signing requests are expected")
-	s.Admin.Refused([]string{"ca", "revoke", "self"}, "specify exactly one of SERIAL")
-	s.Admin.Refused([]string{"ca", "revoke", "self", "12", "--name", "x"}, "one of")
-	s.Admin.Refused([]string{"ca", "revoke", "self", "12ab"}, "has not issued this certificate", "holdfast cert list self")
-	s.Admin.Refused([]string{"ca", "revoke", "self", "--name", "good", "--reason", "whim"}, "whim", "keyCompromise")
-	s.Admin.Refused([]string{"ca", "certs", "self", "--output", "xml"}, "openssl-index")
+	s.Admin.Refused([]string{"cert", "revoke", "self"}, "specify exactly one of SERIAL")
+	s.Admin.Refused([]string{"cert", "revoke", "self", "12", "--name", "x"}, "one of")
+	s.Admin.Refused([]string{"cert", "revoke", "self", "12ab"}, "has not issued this certificate", "holdfast cert list self")
+	s.Admin.Refused([]string{"cert", "revoke", "self", "--name", "good", "--reason", "whim"}, "whim", "keyCompromise")
+	s.Admin.Refused([]string{"cert", "list", "self", "--output", "xml"}, "openssl-index")
 	s.Admin.Refused([]string{"ca", "show", "self", "--output", "csr"}, "has no CSR")
 	s.Admin.Refused([]string{"ca", "accept", "self", "--cert", "ext-chain.pem"}, "not an external CA")
 	var list struct {

@@ -139,7 +139,7 @@ holdfast ca export web --out web.age
 fails exists holdfast ca export web --out web.age
 says 'authority export*web, recipients' holdfast audit show
 holdfast cert revoke web --name late; holdfast ca crl web --out new.crl
-head -c -1 web.age > cut.age; holdfast backup all.age
+head -c -1 web.age > cut.age; holdfast backup create all.age
 fails corrupt there ca import web cut.age --code-file code --as-of-copy
 fails 'does not open' there ca import web web.age --code-file other --as-of-copy
 fails 'holdfast restore' there ca import web all.age --code-file code
@@ -148,8 +148,8 @@ fails 'valid again' there ca import web web.age --code-file code
 fails 'valid again' there ca import web web.age --code-file code --crl old.crl
 there ca import web web.age --code-file code --crl new.crl
 says 'authority import*web ends' there audit show
-there ca issue web --profile client --name new --out new; cmp new/ca.pem good/ca.pem
-there ca show web --output renew > good/renew.yaml; there ca renew good
+there cert issue web --profile client --name new --out new; cmp new/ca.pem good/ca.pem
+there ca show web --output renew > good/renew.yaml; there cert renew good
 there ca crl web --out there.crl
 verify='openssl verify -crl_check -CAfile good/ca.pem -CRLfile there.crl'
 $verify good/cert.pem new/cert.pem

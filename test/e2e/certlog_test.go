@@ -20,8 +20,8 @@ func TestCertificateLogRevealsRestoreOfOlderBackup(t *testing.T) {
 		t.Helper()
 		testkit.Check(t, os.WriteFile(s.Path(file), []byte(do(line)), 0o600))
 	}
-	do("ca init web")
-	do("ca issue client --name bob --out bob")
+	do("ca create web")
+	do("cert issue client --name bob --out bob")
 	s.Admin.Refused(words("ca log checkpoint --client-cert bob/cert.pem --client-key bob/key.pem"), "permission denied")
 	s.Admin.Refused(words("ca log verify missing"), "holdfast ca log checkpoint")
 	s.Admin.Refused(words("ca log verify bob/cert.pem --update"), "not a signed checkpoint")
@@ -29,10 +29,10 @@ func TestCertificateLogRevealsRestoreOfOlderBackup(t *testing.T) {
 	save("early", "ca log checkpoint")
 	save("late", "ca log checkpoint")
 	save("code", "backup recovery create")
-	do("ca issue web --profile client --name kept --out kept")
-	do("backup all.backup")
+	do("cert issue web --profile client --name kept --out kept")
+	do("backup create all.backup")
 	do("rotate secret")
-	do("ca issue web --profile client --name lost --out lost")
+	do("cert issue web --profile client --name lost --out lost")
 	if out := do("ca log list --since late --update"); !strings.Contains(out, "CN=kept") || !strings.Contains(out, "CN=lost") || strings.Contains(out, "CN=bob") {
 		t.Errorf("want kept and lost, but not bob, since the checkpoint; got:\n%s", out)
 	}

@@ -28,15 +28,15 @@ func withPKI(t *testing.T) (*fixture.TestCluster, string) {
 func TestDeltaCRLsCarryLaterRevocations(t *testing.T) {
 	t.Parallel()
 	s, url := withPKI(t)
-	s.Must("ca", "init", "web", "--pki-url", url)
+	s.Must("ca", "create", "web", "--pki-url", url)
 	for _, name := range []string{"early", "late", "good"} {
 		s.IssueClient("web", name)
 	}
-	s.Must("ca", "revoke", "web", "--name", "early")
+	s.Must("cert", "revoke", "web", "--name", "early")
 	s.Admin.Refused([]string{"ca", "crl", "web", "--delta"}, "holdfast ca delta")
 	s.Must("ca", "delta", "web", "--on")
 	s.Must("ca", "crl", "web", "--out", "full.pem")
-	s.Must("ca", "revoke", "web", "--name", "late", "--reason", "keyCompromise")
+	s.Must("cert", "revoke", "web", "--name", "late", "--reason", "keyCompromise")
 	s.Must("ca", "crl", "web", "--delta", "--out", "written.pem")
 	_, address, ok := strings.Cut(s.MustOpenSSL("crl", "-in", "full.pem", "-noout", "-text"), "URI:")
 	if !ok {
@@ -68,8 +68,8 @@ func TestCertificateURLsSurviveCARotation(t *testing.T) {
 	t.Parallel()
 	s, url := withPKI(t)
 	public := s.Members[0].URL(clustertest.Public) + "/v1/crl/db.crl"
-	s.Must("ca", "init", "web", "--mode", "self-signed", "--pki-url", url)
-	s.Must("ca", "init", "db", "--crl-url", public, "--issuer-url", url+"/ca/db.crt")
+	s.Must("ca", "create", "web", "--mode", "self-signed", "--pki-url", url)
+	s.Must("ca", "create", "db", "--crl-url", public, "--issuer-url", url+"/ca/db.crt")
 	conf, _ := s.Issue("client", "reader")
 	c := s.Revoker(conf).HTTP
 	fits := func(leaf *x509.Certificate, address string) {
@@ -88,7 +88,7 @@ func TestCertificateURLsSurviveCARotation(t *testing.T) {
 		s.Must("rotate", "ca", name)
 		s.Must("rotate", "ca", name, "--apply")
 		next := s.IssueClient(name, after).Leaf
-		s.Must("ca", "revoke", name, "--name", before)
+		s.Must("cert", "revoke", name, "--name", before)
 		s.Must("ca", "crl", name)
 		fits(old, old.CRLDistributionPoints[0])
 		fits(next, next.CRLDistributionPoints[0])

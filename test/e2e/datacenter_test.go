@@ -66,7 +66,7 @@ func TestDatacenterSurvivesFailoverRestoreAndEnrollment(t *testing.T) {
 	standby.Start()
 	standby.Must(promote...)
 	awaitOwnDatacenter(t, agent, standby)
-	standby.Retry("backup", c.Path("all.backup"))
+	standby.Retry("backup", "create", c.Path("all.backup"))
 	first.Kill()
 	standby.Kill()
 

@@ -26,8 +26,8 @@ func TestEnrollingAnAgentUnblocksRotation(t *testing.T) {
 			return nil
 		})
 	}
-	s.Must("ca", "issue", "agent", "--name", "web1", "--out", "web1")
-	s.Must("ca", "issue", "client", "--name", "web1", "--out", "client")
+	s.Must("cert", "issue", "agent", "--name", "web1", "--out", "web1")
+	s.Must("cert", "issue", "client", "--name", "web1", "--out", "client")
 	prints("already enrolled", "consul", "enroll", "web1", "-out", "web1")
 	s.Admin.Refused([]string{"consul", "enroll", "M0", "-out", "new"}, "name of a member")
 	s.Admin.Refused([]string{"consul", "enroll", "web2", "-out", "web1"}, `is for "web1"`)

@@ -56,7 +56,7 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 		}
 	}
 	// An agent: its certificate, the members' issuer, and the gossip key, which only an admin is told.
-	s.Must("ca", "issue", "agent", "--profile", "agent", "--name", "web1", "--out", "web1")
+	s.Must("cert", "issue", "agent", "--profile", "agent", "--name", "web1", "--out", "web1")
 	issuer := s.Path("member.pem")
 	testkit.Check(t, os.WriteFile(issuer, []byte(s.Must("ca", "show", "member", "--output", "pem")), 0o600))
 	key := strings.TrimSpace(s.Must("consul", "keygen", "-cluster"))
@@ -91,7 +91,7 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 		t.Errorf("DNS: got %v (%v), want one address", hosts, err)
 	}
 	// Revoked, the agent is cut off and gets in no more.
-	s.Must("ca", "revoke", "agent", "--cert", filepath.Join("web1", "cert.pem"))
+	s.Must("cert", "revoke", "agent", "--cert", filepath.Join("web1", "cert.pem"))
 	revoked := time.Now()
 	testkit.Until(t, "the members refuse the revoked agent", func() bool {
 		status, _ := put("/v1/agent/service/register", `{"Name": "late"}`)

@@ -253,7 +253,7 @@ func TestOnlyAdminExportsSnapshotForEtcd(t *testing.T) {
 	if len(all.Kvs) != 1 || string(all.Kvs[0].Key) != "key" || string(all.Kvs[0].Value) != "value" {
 		t.Errorf("got %v, want only key=value", all.Kvs)
 	}
-	s.Must("ca", "issue", "client", "--name", "reader", "--out", "reader")
+	s.Must("cert", "issue", "client", "--name", "reader", "--out", "reader")
 	s.Admin.Refused([]string{"ctl", "--endpoints", s.Members[0].URL(clustertest.Client), "--cacert", "reader/ca.pem", "--cert", "reader/cert.pem", "--key", "reader/key.pem",
 		"snapshot", "save", s.Path("no.db")}, "permission denied")
 	testkit.Check(t, s.Members[0].Stop())

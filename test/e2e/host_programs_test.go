@@ -17,13 +17,13 @@ import (
 
 // webProxy starts `holdfast proxy` in front of a web server.
 func webProxy(s *fixture.TestCluster) fixture.HostProgram {
-	s.Must("ca", "init", "site", "--mode", "self-signed")
-	s.Must("ca", "issue", "site", "--profile", "server", "--name", "site", "--host", "127.0.0.1", "--out", "site")
+	s.Must("ca", "create", "site", "--mode", "self-signed")
+	s.Must("cert", "issue", "site", "--profile", "server", "--name", "site", "--host", "127.0.0.1", "--out", "site")
 	behind := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	s.T.Cleanup(behind.Close)
 	front := &fixture.CertHost{S: s, Address: fmt.Sprint("127.0.0.1:", testkit.FreePort(s.T))}
 	client := func(name string) *tls.Config {
-		s.Must("ca", "issue", "site", "--profile", "client", "--name", name, "--out", name)
+		s.Must("cert", "issue", "site", "--profile", "client", "--name", name, "--out", name)
 		return (&fixture.CertHost{S: s, Name: name}).TLS()
 	}
 	stays, leaves := client("stays"), client("leaves")
@@ -36,7 +36,7 @@ func webProxy(s *fixture.TestCluster) fixture.HostProgram {
 			testkit.Check(s.T, proxy.Stop())
 			proxy = s.NewHost("app").Spawn(args...)
 		},
-		Revoke:  []string{"ca", "revoke", "site", "--name", "leaves"},
+		Revoke:  []string{"cert", "revoke", "site", "--name", "leaves"},
 		Refuses: func() bool { return front.Ask(leaves) != nil && front.Ask(stays) == nil },
 	}
 }
@@ -81,8 +81,8 @@ func TestHostsBehindAreListed(t *testing.T) {
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
 	b := fixture.StartStandby(t, s)
 	s.Must("kms", "enroll", "control-plane", "--out", "kms")
-	s.Must("ca", "init", "site", "--mode", "self-signed")
-	s.Must("ca", "issue", "site", "--profile", "server", "--name", "front", "--host", "127.0.0.1", "--out", "site")
+	s.Must("ca", "create", "site", "--mode", "self-signed")
+	s.Must("cert", "issue", "site", "--profile", "server", "--name", "front", "--host", "127.0.0.1", "--out", "site")
 	ports := []int{testkit.FreePort(t), testkit.FreePort(t)}
 	startAll := func() []*testkit.Process {
 		return []*testkit.Process{

@@ -16,14 +16,14 @@ func TestStolenKeysOpenNothingAfterRotation(t *testing.T) {
 	for i := range l.Members {
 		stolen = append(stolen, l.Steal(i))
 	}
-	l.Must("seal", "rotate", "--kek", "--all-members")
+	l.Must("rotate", "kek", "--all-members")
 	for i, s := range stolen {
 		s.OpensNoFile()
 		s.OpensNoKeyring(l.KeyFile(i))
 	}
 
 	again := l.Steal(0)
-	l.Must("seal", "rotate", "--no-wait", "--rate", "16KiB", l.At(0))
+	l.Must("rotate", "data-keys", "--no-wait", "--rate", "16KiB", l.At(0))
 	if l.MustKeysOf(0).Reencryption == nil {
 		t.Log("the rotation has finished before the members were killed")
 	}

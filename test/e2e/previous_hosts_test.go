@@ -96,7 +96,7 @@ func wantPreviousHosts(t *testing.T, h *clustertest.Host, kept []hostKey, ended 
 func backupFile(t *testing.T, h *clustertest.Host, code string) []string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "one.backup")
-	h.Must("backup", file)
+	h.Must("backup", "create", file)
 	return []string{"restore", file, "--code-file", code}
 }
 

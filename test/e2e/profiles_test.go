@@ -31,19 +31,19 @@ func TestCustomProfilesSurviveRenewal(t *testing.T) {
   stamps: {key-usages: [digitalSignature, nonRepudiation], extended-usages: [timeStamping]}
   vpn: {extended-usages: [clientAuth, 1.3.6.1.5.5.7.3.17], life: 7d, max-life: 30d}
 `), 0o600))
-	s.Must(words("ca init corp --policy policy.yaml")...)
-	s.Must(words("ca issue corp --profile stamps --name clock --out stamps")...)
+	s.Must(words("ca create corp --policy policy.yaml")...)
+	s.Must(words("cert issue corp --profile stamps --name clock --out stamps")...)
 	s.MustOpenSSL(words("verify -x509_strict -purpose timestampsign -CAfile stamps/ca.pem stamps/cert.pem")...)
-	s.Admin.Refused(words("ca issue corp --profile vpn --name ann --valid-for 31d --out vpn"), "30d at most")
-	s.Must(words("ca issue corp --profile vpn --name ann --valid-for 7d --out vpn")...)
-	s.Must(words("ca renew vpn")...)
+	s.Admin.Refused(words("cert issue corp --profile vpn --name ann --ttl 31d --out vpn"), "30d at most")
+	s.Must(words("cert issue corp --profile vpn --name ann --ttl 7d --out vpn")...)
+	s.Must(words("cert renew vpn")...)
 	if out := s.MustOpenSSL(words("x509 -in vpn/cert.pem -noout -ext extendedKeyUsage")...); !strings.Contains(out, "Client Authentication, ipsec Internet Key Exchange") {
 		t.Errorf("got the extended key usages %s, want client authentication and IKE", out)
 	}
 	printed := s.Must(words("ca policy corp")...)
 	testkit.Check(t, os.WriteFile(s.Path("policy.yaml"), []byte(strings.Replace(printed, "max-life: 30d", "max-life: 8d", 1)), 0o600))
 	s.Must(words("ca policy corp --set policy.yaml")...)
-	s.Admin.Refused(words("ca issue corp --profile vpn --name bob --valid-for 9d --out bob"), "8d at most")
+	s.Admin.Refused(words("cert issue corp --profile vpn --name bob --ttl 9d --out bob"), "8d at most")
 }
 
 // TestSPIFFEClientsAcceptSVIDsAcrossRotation: go-spiffe takes SVIDs and bundles, and makes mutual TLS with them, also while the authority is replaced.
@@ -60,14 +60,14 @@ func TestSPIFFEClientsAcceptSVIDsAcrossRotation(t *testing.T) {
 	fetch := func(name string) (*spiffebundle.Bundle, error) {
 		return federation.FetchBundle(t.Context(), domain, fmt.Sprintf("https://127.0.0.1:%d/v1/spiffe/%s", s.Members[0].Port(clustertest.Public), name), federation.WithWebPKIRoots(member.RootCAs))
 	}
-	const policy = " --profiles spiffe --san uri:spiffe://example.org/** --field commonName=optional --life 1h"
-	do("ca init mesh --permit uri:example.org" + policy)
-	do("ca init other --key rsa2048" + policy)
+	const policy = " --profiles spiffe --san uri:spiffe://example.org/** --field commonName=optional --cert-ttl 1h"
+	do("ca create mesh --permit uri:example.org" + policy)
+	do("ca create other --key rsa2048" + policy)
 	testkit.Check(t, os.WriteFile(s.Path("token"), []byte(do("ca grant mesh --to shop --host spiffe://example.org/shop/**")), 0o600))
-	s.Admin.Refused(strings.Fields("ca issue mesh --token-file token --profile spiffe --host spiffe://example.org/db --out db"), "grant does not allow")
-	do("ca issue mesh --token-file token --profile spiffe --host spiffe://example.org/shop/web --out web")
-	do("ca issue mesh --profile spiffe --host spiffe://example.org/db --key rsa2048 --out db")
-	do("ca issue other --profile spiffe --host spiffe://example.org/shop/web --out stranger")
+	s.Admin.Refused(strings.Fields("cert issue mesh --token-file token --profile spiffe --host spiffe://example.org/db --out db"), "grant does not allow")
+	do("cert issue mesh --token-file token --profile spiffe --host spiffe://example.org/shop/web --out web")
+	do("cert issue mesh --profile spiffe --host spiffe://example.org/db --key rsa2048 --out db")
+	do("cert issue other --profile spiffe --host spiffe://example.org/shop/web --out stranger")
 	s.MustOpenSSL(strings.Fields("verify -x509_strict -CAfile web/ca.pem web/cert.pem")...)
 
 	file, err := x509bundle.Load(domain, s.Path("db", "ca.pem"))
@@ -98,7 +98,7 @@ func TestSPIFFEClientsAcceptSVIDsAcrossRotation(t *testing.T) {
 	}
 	do("rotate ca mesh --apply")
 	renewed := time.Now()
-	do("ca renew web")
+	do("cert renew web")
 	testkit.Check(t, spiffeCall(t, load("web"), load("db"), both))
 	if spiffeCall(t, load("web"), load("db"), first) == nil {
 		t.Error("the renewed SVID is of the former key")

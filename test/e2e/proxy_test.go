@@ -73,8 +73,8 @@ func TestProxyAcceptsOnlyModernTLS(t *testing.T) {
 func TestProxyClosesRevokedConnections(t *testing.T) {
 	t.Parallel()
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
-	s.Must("ca", "init", "db", "--mode", "self-signed")
-	s.Must("ca", "issue", "db", "--profile", "server", "--name", "db", "--host", "127.0.0.1", "--out", s.Path("db"))
+	s.Must("ca", "create", "db", "--mode", "self-signed")
+	s.Must("cert", "issue", "db", "--profile", "server", "--name", "db", "--host", "127.0.0.1", "--out", s.Path("db"))
 	behind, err := net.Listen("tcp", "127.0.0.1:0")
 	testkit.Check(t, err)
 	defer behind.Close()
@@ -97,7 +97,7 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 	proxy.AwaitLog("msg=serving")
 
 	issue := func(name string) {
-		s.Must("ca", "issue", "db", "--profile", "client", "--name", name, "--out", s.Path(name))
+		s.Must("cert", "issue", "db", "--profile", "client", "--name", name, "--out", s.Path(name))
 	}
 	version := uint16(tls.VersionTLS13)
 	// say opens a connection and has something repeated. The connection ends with the returned channel.
@@ -129,7 +129,7 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 		t.Helper()
 		ended, err := say(name)
 		testkit.Check(t, err)
-		s.Must("ca", "revoke", "db", "--name", name)
+		s.Must("cert", "revoke", "db", "--name", name)
 		revoked := time.Now()
 		select {
 		case at := <-ended:
@@ -153,7 +153,7 @@ func TestProxyClosesRevokedConnections(t *testing.T) {
 
 	// The authority is replaced. Clients of both keys are let in, and revocations of both count.
 	s.Must("rotate", "ca", "db")
-	s.Must("ca", "renew", s.Path("db")) // with the new ca.pem, as `holdfast cert agent` does it
+	s.Must("cert", "renew", s.Path("db")) // with the new ca.pem, as `holdfast cert agent` does it
 	s.Must("rotate", "ca", "db", "--apply")
 	issue("next")
 	issue("new")

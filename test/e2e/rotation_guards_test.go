@@ -9,11 +9,11 @@ import (
 func TestCARotationKeepsRevocationsAndConstraints(t *testing.T) {
 	t.Parallel()
 	s, url := withPKI(t)
-	s.Must("ca", "init", "web", "--mode", "self-signed", "--pki-url", url)
+	s.Must("ca", "create", "web", "--mode", "self-signed", "--pki-url", url)
 	s.Must("ca", "delta", "web", "--on")
 	s.IssueClient("web", "gone")
 	s.IssueClient("web", "stays")
-	s.Must("ca", "revoke", "web", "--name", "gone")
+	s.Must("cert", "revoke", "web", "--name", "gone")
 	s.Admin.Refused([]string{"ca", "crl", "web", "--out", "stays/key.pem"}, "contains a private key")
 	for _, file := range []string{"web.crl", "web.pem"} {
 		s.Must("ca", "crl", "web", "--out", file)
@@ -38,7 +38,7 @@ func TestCARotationKeepsRevocationsAndConstraints(t *testing.T) {
 	}
 	s.Admin.Retry("rotate", "ca", "--apply")
 	s.Admin.Retry("rotate", "ca", "--finish")
-	for args, want := range map[string]string{"ca certs": "CN=eve", "ca certs client": "CN=eve", "ca certs web": "CN=stays", "ca certs --name stays": "web.0"} {
+	for args, want := range map[string]string{"cert list": "CN=eve", "cert list client": "CN=eve", "cert list web": "CN=stays", "cert list --name stays": "web.0"} {
 		if out := s.Must(strings.Fields(args)...); !strings.Contains(out, want) {
 			t.Errorf("%s lacks %s:\n%s", args, want, out)
 		}

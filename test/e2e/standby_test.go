@@ -63,15 +63,15 @@ func takeOver(t *testing.T) time.Duration {
 	b.Start()
 	code := s.Path("code")
 	testkit.Check(t, os.WriteFile(code, []byte("nonsense"), 0o600))
-	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir, "--code-file", code); err == nil {
+	if out, err := b.Run("standby", "promote", "--data-dir", b.DataDir, "--code-file", code); err == nil {
 		t.Fatalf("a wrong recovery code is accepted:\n%s", out)
 	}
 	s.Must("ctl", "put", "writable", "still")
-	out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir)
+	out, err := b.Run("standby", "promote", "--data-dir", b.DataDir)
 	if err != nil || !strings.Contains(out, "nothing was lost") {
 		t.Fatalf("take-over: %v\n%s\n%s", err, out, b.Log.Tail())
 	}
-	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "belongs to a member") {
+	if out, err := b.Run("standby", "promote", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "belongs to a member") {
 		t.Errorf("a second failover: want a refusal, got %v\n%s", err, out)
 	}
 	if err := <-ended; !strings.Contains(err.Error(), "read-only") {
@@ -135,18 +135,18 @@ func TestFailoverFromLostClusterFencesItOnReturn(t *testing.T) {
 	b := fixture.StartStandby(t, s)
 	testkit.Until(t, "the standby has the write", func() bool {
 		var status struct{ Revision int64 }
-		testkit.Check(t, json.Unmarshal([]byte(b.Must("follow", "status", "--data-dir", b.DataDir, "--output", "json")), &status))
+		testkit.Check(t, json.Unmarshal([]byte(b.Must("standby", "status", "--data-dir", b.DataDir, "--output", "json")), &status))
 		return status.Revision >= 2
 	})
 	s.Members[0].Kill()
-	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "--lost") {
+	if out, err := b.Run("standby", "promote", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "--lost") {
 		t.Fatalf("failover without --lost: want a refusal, got %v\n%s", err, out)
 	}
 	testkit.Check(t, b.Stop()) // it also takes over while it does not run
 	if out, err := b.Run("server", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "holdfast standby run") {
 		t.Errorf("a member starts on the standby's data: %v\n%s", err, out)
 	}
-	out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir, "--lost")
+	out, err := b.Run("standby", "promote", "--data-dir", b.DataDir, "--lost")
 	if err != nil || !strings.Contains(out, "may be lost") || strings.Contains(out, "since 0001") || !strings.Contains(out, "holdfast server --data-dir") {
 		t.Fatalf("take-over: %v\n%s", err, out)
 	}

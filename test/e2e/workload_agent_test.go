@@ -60,7 +60,7 @@ func TestAgentUsesServiceAccountToken(t *testing.T) {
 		return err == nil && !current.Equal(expiring)
 	})
 
-	c.Must("ca", "revoke", "client", expiring.SerialNumber.Text(16), "--reason", "keyCompromise")
+	c.Must("cert", "revoke", "client", expiring.SerialNumber.Text(16), "--reason", "keyCompromise")
 	testkit.Until(t, "the agent replaces its compromised key", func() bool {
 		text, _ := os.ReadFile(c.Path("tls/cert.pem"))
 		chain, err := certs.ParseCertificates(text)

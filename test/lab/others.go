@@ -286,7 +286,7 @@ func (lab *laboratory) revoke(ctx context.Context, h native, name string) []revo
 	dir := filepath.Join(lab.c.dir, name)
 	defer os.RemoveAll(dir)
 	lab.tally(attemptedRevocations, 1)
-	if _, err := h.run(ctx, lab.c, "ca", "issue", "admin", "--name", name, "--out", dir); err != nil {
+	if _, err := h.run(ctx, lab.c, "cert", "issue", "admin", "--name", name, "--out", dir); err != nil {
 		lab.say("%s has no certificate to revoke: %s", name, lastLine(err))
 		return nil // perhaps nobody leads just now
 	}
@@ -313,7 +313,7 @@ func (lab *laboratory) revoke(ctx context.Context, h native, name string) []revo
 	lab.l.tape.gate.RLock()
 	rec := lab.l.tape.rec
 	number := rec.Revoke(name, lab.l.tape.now())
-	_, err = h.run(context.WithoutCancel(ctx), lab.c, "ca", "revoke", "admin", "--name", name)
+	_, err = h.run(context.WithoutCancel(ctx), lab.c, "cert", "revoke", "admin", "--name", name)
 	outcome := history.Answered
 	if err != nil {
 		lab.say("the revocation of %s has an unknown outcome: %s", name, lastLine(err))

@@ -139,7 +139,7 @@ func loadIdentity(dir string) (*tls.Config, error) {
 func (h native) issue(ctx context.Context, c *cluster, name string) (identity, error) {
 	first, dir := c.all()[0], filepath.Join(c.dir, name)
 	err := testkit.PollSlowly(ctx, time.Minute, func() error {
-		_, err := first.Run("ca", "issue", "admin", "--name", name, "--out", dir, "--endpoints", first.URL(clustertest.Client))
+		_, err := first.Run("cert", "issue", "admin", "--name", name, "--out", dir, "--endpoints", first.URL(clustertest.Client))
 		return err
 	})
 	return identity{filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}, err

@@ -192,7 +192,7 @@ type standbyStatus struct {
 }
 
 func standbyLine(h *host) string {
-	return fmt.Sprintf("on %s follow status --data-dir %[1]s/data", h)
+	return fmt.Sprintf("on %s standby status --data-dir %[1]s/data", h)
 }
 
 // awaitStandby waits until a standby has everything up to a time, and is ready for a failover.

@@ -99,7 +99,7 @@ func (w *world) codeInForce() string {
 	id := w.backupStatus().Recovery.Code
 	file, ok := w.codes()[id]
 	if !ok {
-		w.record("must on %s backup unknown.backup", w.admin())
+		w.record("must on %s backup create unknown.backup", w.admin())
 		w.record("must on desk backup verify unknown.backup %s", w.codeFlags())
 		failf("backups are encrypted for the code %q, which the operator has never seen", id)
 	}

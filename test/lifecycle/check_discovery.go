@@ -183,7 +183,7 @@ func (w *world) removeAgent() {
 	}
 	d.removed = w.startEnrolled(-1)
 	w.awaitAlive(d.removed)
-	w.must("on %s ca revoke agent --name %s", w.admin(), d.removed)
+	w.must("on %s cert revoke agent --name %s", w.admin(), d.removed)
 	w.refused("the agent was revoked", "on %s consul enroll %s -out %[2]s/identity", w.admin(), d.removed)
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 )
 
+// The patterns include the command names of the previews, which print hints too.
 var (
 	// hintPattern matches a command in backticks, or from a colon, "then" or the indentation up to
 	// the next punctuation.

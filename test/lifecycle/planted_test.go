@@ -24,7 +24,7 @@ var planted = []struct {
 	{faultinject.CommitUnwrittenCode, "schedule rotate-backup(destination-full)", `rotate-backup\(destination-full`, `the operator has never seen`},
 	{faultinject.ReviveFormer, "schedule follow take-over", `take-over`, `both accept writes`},
 	{faultinject.RollBackKeys, "schedule rotate-kms restore-at", `(rotate-kms|rotate-all|revoke).* restore-at`, `cannot decrypt|was revoked in step`},
-	{faultinject.StaleStandbyTrust, "follow rotate-ca", `follow\S* (\S+ )?rotate-ca`, `follow status .* does not show`},
+	{faultinject.StaleStandbyTrust, "follow rotate-ca", `follow\S* (\S+ )?rotate-ca`, `standby status .* does not show`},
 }
 
 // TestPlanted requires that a plan finds each planted bug. If the known plan misses the bug, generated

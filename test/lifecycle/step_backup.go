@@ -24,7 +24,7 @@ type manualBackup struct {
 func (w *world) backup() {
 	before := w.acknowledged()
 	file := w.newFile("backups/manual") + ".backup"
-	w.administer("backup $W/%s", file)
+	w.administer("backup create $W/%s", file)
 	source := fmt.Sprintf("%s --code-file %s", file, w.codeInForce())
 	w.must("on desk backup verify -o json %s >said", source)
 	verified := w.saidRevision()

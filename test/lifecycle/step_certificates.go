@@ -19,10 +19,10 @@ func (w *world) newCertificate(run func(format string, args ...any) result) *cer
 	c := &certificate{name: w.newFile("holder"), authority: "web", changed: w.step}
 	switch w.random.IntN(3) {
 	case 0:
-		run("ca issue web --profile client --name %s --out %[1]s", c.name)
+		run("cert issue web --profile client --name %s --out %[1]s", c.name)
 	case 1:
 		c.authority = "admin"
-		run("ca issue admin --name %s --out %[1]s", c.name)
+		run("cert issue admin --name %s --out %[1]s", c.name)
 	case 2:
 		var grant struct{ ID, Token string }
 		arguments := fmt.Sprintf("ca grant web --to %s --profile client -o json", c.name)
@@ -32,7 +32,7 @@ func (w *world) newCertificate(run func(format string, args ...any) result) *cer
 		w.record("must on %s %s >grant", w.admin(), arguments)
 		c.grant = w.bind("grant", grant.ID, "jq -r .id grant")
 		token := w.bind("token", grant.Token, "jq -r .token grant")
-		w.must("on desk ca issue web --token-file - --profile client --name %s --out %[1]s <<<%s", c.name, token)
+		w.must("on desk cert issue web --token-file - --profile client --name %s --out %[1]s <<<%s", c.name, token)
 	}
 	w.must("test -s %s/cert.pem -a -s %[1]s/key.pem", c.name)
 	w.ledger.certificates = append(w.ledger.certificates, c)
@@ -53,7 +53,7 @@ func (w *world) validCertificate() *certificate {
 // renewal returns the arguments that renew a certificate in a directory at the cluster on a host.
 func (w *world) renewal(c *certificate, dir string, at *host) string {
 	w.eventually("eval 'on %s ca show %s --output renew >origin'", at, c.authority)
-	return fmt.Sprintf("ca renew %s --origin origin", dir)
+	return fmt.Sprintf("cert renew %s --origin origin", dir)
 }
 
 // renew renews a certificate as its holder.
@@ -75,9 +75,9 @@ func (w *world) revoke() {
 	case c.grant != "":
 		w.administer("ca revoke-grant %s", c.grant)
 	case w.random.IntN(2) == 0:
-		w.administer("ca revoke %s --name %s", c.authority, c.name)
+		w.administer("cert revoke %s --name %s", c.authority, c.name)
 	default:
-		w.administer("ca revoke %s --cert %s/cert.pem", c.authority, c.name)
+		w.administer("cert revoke %s --cert %s/cert.pem", c.authority, c.name)
 	}
 	c.changed, c.revoked = w.step, true
 	if !w.released() {

@@ -49,14 +49,14 @@ const (
 )
 
 var credentialKinds = []*credentialKind{
-	{name: "admin", create: []string{"ca issue admin" + issueName}, prepare: holdCertificate, request: statusRequest, stream: watchRequest},
-	{name: "client", create: []string{"ca issue client" + issueName}, prepare: holdCertificate, request: versionRequest},
-	{name: "agent", create: []string{"ca issue agent" + issueName}, prepare: holdCertificate, request: agentRequest},
+	{name: "admin", create: []string{"cert issue admin" + issueName}, prepare: holdCertificate, request: statusRequest, stream: watchRequest},
+	{name: "client", create: []string{"cert issue client" + issueName}, prepare: holdCertificate, request: versionRequest},
+	{name: "agent", create: []string{"cert issue agent" + issueName}, prepare: holdCertificate, request: agentRequest},
 	{name: "kms", create: []string{"kms enroll $NAME --out $NAME"}, prepare: holdIdentity, request: kmsRequest},
-	{name: "certificate", create: []string{"ca issue web --profile client" + issueName}, prepare: holdCertificate, use: checkCRL},
+	{name: "certificate", create: []string{"cert issue web --profile client" + issueName}, prepare: holdCertificate, use: checkCRL},
 	{name: "join-token", create: []string{"token create"}, use: useJoinToken},
 	{name: "request-token", create: []string{grantTo}, use: useRequestToken},
-	{name: "client-grant", create: []string{"ca issue client" + issueName, grantTo + " --client"}, prepare: holdClient, use: useClientGrant},
+	{name: "client-grant", create: []string{"cert issue client" + issueName, grantTo + " --client"}, prepare: holdClient, use: useClientGrant},
 	{name: "cfssl-key", create: []string{grantTo + " --cfssl"}, use: useCFSSLKey},
 	{
 		name: "oidc-grant", use: useOIDCGrant, unscripted: true,
@@ -65,7 +65,7 @@ var credentialKinds = []*credentialKind{
 	{name: "acme-account", create: []string{acmeOn, acmeKey}, prepare: register, use: useACMEAccount, unscripted: true},
 	{name: "consul-token", create: []string{"access add $NAME --discover --consul-token --out $NAME"}, use: useConsulToken, agents: true},
 	{name: "acme-key", create: []string{acmeOn, acmeKey}, use: useACMEKey, singleUse: true},
-	{name: "standby", create: []string{"ca issue admin" + issueName}, prepare: beginFollowing, request: statusRequest, stream: followRequest, unscripted: true},
+	{name: "standby", create: []string{"cert issue admin" + issueName}, prepare: beginFollowing, request: statusRequest, stream: followRequest, unscripted: true},
 }
 
 func (c *credential) String() string { return fmt.Sprintf("the %s %s", c.kind.name, c.name) }

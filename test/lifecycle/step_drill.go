@@ -16,7 +16,7 @@ func (w *world) drillLost() { w.rehearse("--lost") }
 func (w *world) rehearse(flags string) {
 	h, members, production, lost := w.standbys[0], w.members, w.history, flags != ""
 	usual, token := h.arguments, w.newFile("token")
-	promote := fmt.Sprintf("on %s follow take-over --data-dir $W/%[1]s/data --code-file %s %s", h, w.backups.code, flags)
+	promote := fmt.Sprintf("on %s standby promote --data-dir $W/%[1]s/data --code-file %s %s", h, w.backups.code, flags)
 	w.must("on %s ca grant web --to %s --profile client >%[2]s", w.admin(), token)
 	if !h.released {
 		w.must("rm -f %s/admin/key.pem", h) // as the standby recommends
@@ -74,7 +74,7 @@ func (w *world) abandon(h *host, usual string) {
 		w.awaitExit(h)
 		w.must("logged %s 'holdfast standby abandon'", h)
 	}
-	w.perform(command{host: h, others: w.members, arguments: "follow abandon --yes --data-dir $W/$HOST/data $(kek $HOST) --endpoints " + w.endpoints()})
+	w.perform(command{host: h, others: w.members, arguments: "standby abandon --yes --data-dir $W/$HOST/data $(kek $HOST) --endpoints " + w.endpoints()})
 	w.start(h, usual)
 	w.standbys = slices.Concat([]*host{h}, w.standbys)
 	w.resumeWrites()
@@ -83,7 +83,7 @@ func (w *world) abandon(h *host, usual string) {
 
 // checkGrant requires that a request token works after a failover, or else is listed as invalidated.
 func (w *world) checkGrant(h *host, token string, kept bool) {
-	request := fmt.Sprintf("on desk ca issue web --token-file %s --profile client --name %[1]s --out %[1]s.out", token)
+	request := fmt.Sprintf("on desk cert issue web --token-file %s --profile client --name %[1]s --out %[1]s.out", token)
 	marked := fmt.Sprintf("on %s ca grants | grep ' %s .*invalidated'", h, token)
 	if !kept {
 		request, marked = marked, request

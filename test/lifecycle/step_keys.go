@@ -127,7 +127,7 @@ func (w *world) rotateGossip() {
 }
 
 func (w *world) rotateKMS() {
-	w.changes(func() { w.administer("kms rotate") }, fmt.Sprintf("api %s kms/status", w.admin()))
+	w.changes(func() { w.administer("rotate kms") }, fmt.Sprintf("api %s kms/status", w.admin()))
 }
 
 // rotateBackup replaces the recovery code, with or without the signing key. The code of a first

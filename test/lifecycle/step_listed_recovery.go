@@ -71,7 +71,7 @@ func (w *world) backUpSite() string {
 		w.must("on %s backup recovery create >%s", w.admin(), w.site.code)
 	}
 	file := w.newFile("backup")
-	w.must("on %s backup $W/%s", w.admin(), file)
+	w.must("on %s backup create $W/%s", w.admin(), file)
 	return fmt.Sprintf("%s --code-file %s", file, w.site.code)
 }
 

@@ -71,12 +71,12 @@ func (w *world) rotateSeal(hosts []*host, kek bool, action func()) {
 }
 
 func (w *world) rotateDataKeys() {
-	w.rotateSeal(w.members, false, func() { w.administer("seal rotate --all-members") })
+	w.rotateSeal(w.members, false, func() { w.administer("rotate data-keys --all-members") })
 }
 
 // rotateKEK gives each member a new key file, or rewrites the slot of its provider.
 func (w *world) rotateKEK() {
-	w.rotateSeal(w.members, true, func() { w.administer("seal rotate --kek --all-members") })
+	w.rotateSeal(w.members, true, func() { w.administer("rotate kek --all-members") })
 }
 
 // moveToProvider moves the KEKs of the members and standbys to the provider. Hosts that are set up
@@ -100,7 +100,7 @@ func (w *world) moveHosts(hosts []*host) {
 	moving := slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return !h.fileKEK })
 	w.rotateSeal(moving, true, func() {
 		for _, h := range hosts {
-			c := command{host: h, arguments: fmt.Sprintf(`seal rotate --to "%s" %s`, w.provider.location, w.sealTarget(h))}
+			c := command{host: h, arguments: fmt.Sprintf(`rotate kek --to "%s" %s`, w.provider.location, w.sealTarget(h))}
 			c.arguments += " --recovery-file " + w.createSealCode(h) // also for hosts that copy the source
 			w.followHints(h, w.perform(c).text())
 			h.fileKEK = false

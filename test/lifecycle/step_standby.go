@@ -17,13 +17,13 @@ type formerCluster struct {
 // follow starts a standby on a new host.
 func (w *world) follow() {
 	h := w.newHost(w.released())
-	w.perform(command{host: w.admin(), arguments: fmt.Sprintf("ca issue admin --name %s --out %[1]s/admin", h)})
+	w.perform(command{host: w.admin(), arguments: fmt.Sprintf("cert issue admin --name %s --out %[1]s/admin", h)})
 	w.startStandby(h)
 	w.standbys = append(w.standbys, h)
 }
 
 func (w *world) startStandby(h *host) {
-	w.start(h, fmt.Sprintf("follow --endpoints %s $(credentials %s/admin) $(flags %[2]s)", w.endpoints(), h))
+	w.start(h, fmt.Sprintf("standby run --endpoints %s $(credentials %s/admin) $(flags %[2]s)", w.endpoints(), h))
 }
 
 // endpoints returns the client URLs of the cluster.
@@ -95,19 +95,19 @@ func (w *world) removeLostAdmin(other, h *host) {
 		return
 	}
 	name := w.newFile("lost-admin")
-	w.eventually("on %s ca issue admin --name %s --out %[2]s", other, name)
+	w.eventually("on %s cert issue admin --name %s --out %[2]s", other, name)
 	if w.step%2 == 0 {
 		w.must("on %s access remove %s --unrecorded", h, name)
 	} else {
-		w.must("on %s ca issue admin --name %s --out %[2]s-recorded", h, name)
-		w.must("on %s ca revoke admin --cert %s-recorded/cert.pem", h, name)
+		w.must("on %s cert issue admin --name %s --out %[2]s-recorded", h, name)
+		w.must("on %s cert revoke admin --cert %s-recorded/cert.pem", h, name)
 	}
 	w.refused("the admin was revoked", "on %s status $(credentials %s)", h, name)
 }
 
-// promote runs `follow take-over` on a standby.
+// promote runs `standby promote` on a standby.
 func (w *world) promote(h *host, flags string) result {
-	c := command{host: h, arguments: "follow take-over --data-dir $W/$HOST/data " + flags}
+	c := command{host: h, arguments: "standby promote --data-dir $W/$HOST/data " + flags}
 	c.others = slices.DeleteFunc(append([]*host{}, w.standbys...), func(other *host) bool { return other == h })
 	if w.random.IntN(2) == 0 {
 		c.arguments += " --code-file " + w.backups.code
@@ -181,17 +181,17 @@ func (w *world) failBack() {
 		if h.released {
 			w.install(h)
 		}
-		// Without --replace, `follow` must not bring the former cluster back.
-		w.start(h, fmt.Sprintf("follow --endpoints %s $(flags %s)", w.endpoints(), h))
+		// Without --replace, `standby run` must not bring the former cluster back.
+		w.start(h, fmt.Sprintf("standby run --endpoints %s $(flags %s)", w.endpoints(), h))
 		w.awaitExit(h)
 
 		var credentials string
 		if now.Phase != "" || now.Generation != w.former.root.Generation { // the host's context may be void
 			dir := w.newFile(h.name + "/admin")
-			w.must("on %s ca issue admin --name %s --out %s", w.admin(), h, dir)
+			w.must("on %s cert issue admin --name %s --out %s", w.admin(), h, dir)
 			credentials = fmt.Sprintf("$(credentials %s)", dir)
 		}
-		w.start(h, fmt.Sprintf("follow --replace --endpoints %s %s $(flags %s)", w.endpoints(), credentials, h))
+		w.start(h, fmt.Sprintf("standby run --replace --endpoints %s %s $(flags %s)", w.endpoints(), credentials, h))
 	}
 	w.former, w.standbys = formerCluster{}, slices.Concat(hosts, w.standbys)
 	since := w.now()

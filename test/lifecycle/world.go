@@ -167,7 +167,7 @@ func (w *world) bootstrap(s situation) {
 // furnish gives a new cluster a recovery code and the named CA "web".
 func (w *world) furnish() {
 	w.must("on %s backup recovery create >%s", w.admin(), w.newFile("codes/"))
-	w.must("on %s ca init web", w.admin())
+	w.must("on %s ca create web", w.admin())
 }
 
 // admin returns the host on which the operator types commands.

@@ -193,7 +193,7 @@ func (h *listenerRunner) setup() {
 		case "foreign":
 			s.pairs[w.file] = testca.New(t, "foreign").Issue(w.name).TLS()
 		case "services":
-			s.Must("ca", "init", "web")
+			s.Must("ca", "create", "web")
 			testkit.Check(t, s.issue(w.file, "web", "--profile", "peer", "--name", w.name, "--host", "127.0.0.1"))
 		default:
 			testkit.Check(t, s.issue(w.file, w.role, "--name", w.name))

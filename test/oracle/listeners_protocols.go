@@ -32,7 +32,7 @@ const (
 // swarmSetup makes the authority of a swarm and certificates of its nodes.
 func (h *listenerRunner) swarmSetup() {
 	s := h.server
-	s.Must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
+	s.Must("ca", "create", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
 	for role, node := range map[string]string{"manager": swarmNode, "worker": swarmWorker} {
 		testkit.Check(&s.scope, s.issue(role, "swarm", "--profile", "swarm-node", "--subject", "/O="+swarm+"/OU=swarm-"+role+"/CN="+node, "--host", node))
 	}

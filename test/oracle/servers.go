@@ -142,7 +142,7 @@ func (s *server) startEtcd(c *clustertest.Cluster) {
 
 // issue runs `holdfast cert issue`, and stores the certificate in pairs under the name file.
 func (s *server) issue(file string, args ...string) error {
-	_, err := s.Run(slices.Concat([]string{"ca", "issue"}, args, []string{"--out", s.Path(file)})...)
+	_, err := s.Run(slices.Concat([]string{"cert", "issue"}, args, []string{"--out", s.Path(file)})...)
 	if err == nil {
 		s.pairs[file], err = tls.LoadX509KeyPair(s.Path(file, "cert.pem"), s.Path(file, "key.pem"))
 	}

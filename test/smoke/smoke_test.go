@@ -85,7 +85,7 @@ func TestStandbyServesAllWritesAfterFailover(t *testing.T) {
 	standby.DataDir = standby.Path(strings.Repeat("data", 30)) // too long for the address of its control socket
 	standby.Start()
 	c.Put("color", "blue")
-	standby.Must("follow", "take-over", "--data-dir", standby.DataDir)
+	standby.Must("standby", "promote", "--data-dir", standby.DataDir)
 	c.Members = []*clustertest.Host{standby}
 	c.Settle()
 	if got := c.Get("color"); got != "blue" {

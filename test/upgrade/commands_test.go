@@ -21,14 +21,14 @@ upgrade status | feature level
 upgrade finish ! upgrade
 backup recovery create
 backup recovery show
-backup manual.backup
+backup create manual.backup
 backup status
 rotate backup --yes --code-out new-code
 audit show | backup
 audit keys
 audit verify
 seal status --endpoints unix://$SOCKET | file:
-seal rotate --endpoints unix://$SOCKET
+rotate data-keys --endpoints unix://$SOCKET
 seal verify --endpoints unix://$SOCKET`
 
 	commandsOfClientPort = `
@@ -38,7 +38,7 @@ member list | m0
 upgrade check
 read-only on
 read-only off
-follow forget site-b ! standby not found`
+standby forget site-b ! standby not found`
 
 	commandsOfEtcd = `
 access list
@@ -54,22 +54,22 @@ access show app | /app/
 access check app write /app/color
 ca list --client-cert app/cert.pem --client-key app/key.pem ! permission denied
 access remove app
-ca init web --mode self-signed
-ca init corp --mode external --csr-out corp.csr
+ca create web --mode self-signed
+ca create corp --mode external --csr-out corp.csr
 ca list | corp
 ca show web | self-signed
 ca show missing ! no CA with that name
 ca policy web > web.yaml
 ca policy web --set web.yaml --dry-run
 ca policy web --max-ttl 100d
-ca issue web --profile server --name db --host db.example.com --out db
+cert issue web --profile server --name db --host db.example.com --out db
 ca sign web --profile client --csr corp.csr --out corp.pem ! policy refuses
-ca renew db --new-key
-ca certs web | db
-ca certs --name db.example.com --expiring 200d | db
-ca certs --connected | admin
+cert renew db --new-key
+cert list web | db
+cert list --name db.example.com --expiring 200d | db
+cert list --connected | admin
 ca grant web --to ci --profile server --host *.ci.example.com > token
-ca issue web --token-file token --profile server --name a.ci.example.com --host a.ci.example.com --out ci
+cert issue web --token-file token --profile server --name a.ci.example.com --host a.ci.example.com --out ci
 ca grants web | ci
 ca acme web --on --external | /acme/web/directory
 ca acme web --new-key
@@ -79,18 +79,18 @@ ca log checkpoint > checkpoint
 ca log verify checkpoint
 ca log list | db
 ca log prove db/cert.pem --checkpoint checkpoint
-ca revoke web --cert db/cert.pem --reason superseded
+cert revoke web --cert db/cert.pem --reason superseded
 ca crl web -o pem | X509 CRL
 ca export web --out web.age
 ca import old --cert old.pem --key old.key
-ca end old
-ca end old --undo
+ca disable old
+ca disable old --undo
 rotate ca web
 rotate status web --holders
 rotate ca web --cancel
 kms enroll plane --out kms
 kms status
-kms rotate
+rotate kms
 kms keys | current
 kms disable 1 --force
 kms enable 1
@@ -111,9 +111,9 @@ context remove-key
 status | m0`
 
 	commandsOfStandby = `
-retry follow status --check
-follow reseed
-follow take-over`
+retry standby status --check
+standby reseed
+standby promote`
 )
 
 // exchangeCommands runs the commands of a release against today's servers, and today's commands
@@ -157,7 +157,7 @@ func exchangeCommands(t *testing.T, release release) {
 			t.Parallel()
 			c := clustertest.Start(t, clustertest.Server, 1, func(h *clustertest.Host) { h.Binary = binary.server })
 			c.Admin.Binary, c.Admin.Env = binary.cli, append(c.Admin.Env, "KUBERNETES_SERVICE_HOST=127.0.0.1")
-			runCommands(t, c, c.Admin, "backup recovery create\nrotate backup --yes\nbackup manual.backup")
+			runCommands(t, c, c.Admin, "backup recovery create\nrotate backup --yes\nbackup create manual.backup")
 		})
 		t.Run(name+"/standby", func(t *testing.T) {
 			t.Parallel()

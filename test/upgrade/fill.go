@@ -311,9 +311,8 @@ func fillConsul(g *golden) error {
 // socketFile is the admin socket of a member in the modes etcd and consul.
 const socketFile = "admin.sock"
 
-// seal returns the arguments of a subcommand of `holdfast seal` for the member.
-func (s *Server) seal(w Way, stopped bool, args ...string) []string {
-	args = append([]string{"seal"}, args...)
+// onKeyring adds the flags that select the member's keyring to a command line.
+func (s *Server) onKeyring(w Way, stopped bool, args ...string) []string {
 	switch {
 	case stopped && w.Name == "server":
 		return append(args, "--data-dir", s.DataDir, "--seal-kek", "file:"+s.Path("key"))
@@ -328,14 +327,14 @@ func (s *Server) seal(w Way, stopped bool, args ...string) []string {
 // rotateKeys creates a recovery code for the keyring of the stopped member. It then starts the
 // member, and replaces the KEK and the data keys. That re-encrypts the audit log.
 func (g *golden) rotateKeys(w Way) error {
-	code, err := g.Run(g.seal(w, true, "recovery", "create")...)
+	code, err := g.Run(g.onKeyring(w, true, "seal", "recovery", "create")...)
 	if err != nil {
 		return err
 	}
 	return steps(
 		func() error { return os.WriteFile(g.Path(sealCodeFile), []byte(code), 0o400) },
 		func() error { return g.Open(w, &g.record) },
-		g.cli(g.seal(w, false, "rotate", "--kek")...),
+		g.cli(g.onKeyring(w, false, "rotate", "kek")...),
 	)
 }
 
@@ -346,16 +345,16 @@ func fillServer(g *golden) error {
 		func() error { return g.put("/registry/secrets/default/one", "encrypted as the configuration says", 0) },
 		func() error { return g.put("/registry/secrets/default/two", "and another", 0) },
 		func() error { return g.oneMemberMore("https://127.0.0.1:1", true) },
-		cli("ca", "init", "self", "--mode", "self-signed", "--subject", "/C=DE/O=Example/CN=Self", "--crl-url", "http://crl.example.com/self.crl", "--crl-life", "30d"),
-		cli("ca", "init", "inner", "--key", "p384", "--profiles", "server,client"),
-		cli("ca", "init", "outer", "--mode", "external", "--csr-out", "outer.csr"),
-		cli("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server"),
-		cli("ca", "issue", "self", "--profile", "server", "--name", "good", "--host", "good.example.com", "--out", "good"),
-		cli("ca", "issue", "self", "--profile", "server", "--name", "bad", "--host", "bad.example.com", "--out", "bad"),
-		cli("ca", "issue", "inner", "--profile", "client", "--name", "inside", "--out", "inside"),
-		cli("ca", "issue", "admin", "--name", "left", "--out", "left"),
-		cli("ca", "revoke", "self", "--name", "bad", "--reason", "keyCompromise"),
-		cli("ca", "revoke", "admin", "--name", "left"),
+		cli("ca", "create", "self", "--mode", "self-signed", "--subject", "/C=DE/O=Example/CN=Self", "--crl-url", "http://crl.example.com/self.crl", "--crl-ttl", "30d"),
+		cli("ca", "create", "inner", "--key", "p384", "--profiles", "server,client"),
+		cli("ca", "create", "outer", "--mode", "external", "--csr-out", "outer.csr"),
+		cli("ca", "create", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server"),
+		cli("cert", "issue", "self", "--profile", "server", "--name", "good", "--host", "good.example.com", "--out", "good"),
+		cli("cert", "issue", "self", "--profile", "server", "--name", "bad", "--host", "bad.example.com", "--out", "bad"),
+		cli("cert", "issue", "inner", "--profile", "client", "--name", "inside", "--out", "inside"),
+		cli("cert", "issue", "admin", "--name", "left", "--out", "left"),
+		cli("cert", "revoke", "self", "--name", "bad", "--reason", "keyCompromise"),
+		cli("cert", "revoke", "admin", "--name", "left"),
 		cli("ca", "crl", "self", "--out", "self.crl"),
 		cli("token", "create", "--ttl", "720h"),
 		cli("kms", "enroll", "control-plane", "--out", "kms"),

@@ -39,8 +39,8 @@ func newFeaturesWorkOrNeedUpgrade(t *testing.T, release release) {
 	code := one.Path("code")
 	refused("earlier release", old, "backup", "recovery", "create")
 	check(t, os.WriteFile(code, []byte(must(one, "backup", "recovery", "create")), 0o600))
-	refused("earlier release", old, "backup", one.Path("old.backup"))
-	must(one, "backup", one.Path("by-hand.backup"))
+	refused("earlier release", old, "backup", "create", one.Path("old.backup"))
+	must(one, "backup", "create", one.Path("by-hand.backup"))
 	_, err := one.Run("backup", "verify", one.Path("by-hand.backup"), "--code-file", code)
 	check(t, err)
 

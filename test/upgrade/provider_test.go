@@ -26,7 +26,7 @@ func openWithEachProvider(t *testing.T, format string) {
 	check(t, s.useProviders(locations...))
 	check(t, s.Open(w, &r))
 	compare(t, s, &r)
-	s.Must(s.seal(w, false, "rotate", "--kek", "--recovery-file", s.Path(sealCodeFile))...)
+	s.Must(s.onKeyring(w, false, "rotate", "kek", "--recovery-file", s.Path(sealCodeFile))...)
 	check(t, s.shutDown())
 	eachOpensAlone()
 }

@@ -95,7 +95,7 @@ func (g *golden) backUp(w Way) error {
 	}
 	return steps(
 		func() error { return os.WriteFile(g.Path(codeFile), []byte(code), 0o600) },
-		g.cli(append([]string{"backup", g.Path(manualFile)}, to...)...),
+		g.cli(append([]string{"backup", "create", g.Path(manualFile)}, to...)...),
 		func() error { return g.moment(w, momentManual) },
 	)
 }
@@ -109,12 +109,12 @@ func (g *golden) fillRecovery(w Way) error {
 		// The state keeps this absolute path. It has to lead into every copy of the directory.
 		g.cli("backup", "schedule", "/proc/self/cwd/"+scheduleDir, "--log-every", "1s"),
 		covered,
-		g.cli("ca", "issue", "admin", "--name", "standby", "--out", standby.Path("identity")),
+		g.cli("cert", "issue", "admin", "--name", "standby", "--out", standby.Path("identity")),
 		standby.prepare,
 		standby.follow,
 		standby.awaitFollowing,
 		func() error { return g.change("first") },
-		g.cli("ca", "issue", "self", "--profile", "server", "--name", "late", "--host", "late.example.com", "--out", "late"),
+		g.cli("cert", "issue", "self", "--profile", "server", "--name", "late", "--host", "late.example.com", "--out", "late"),
 		func() error { return g.moment(w, momentStandby) },
 		standby.awaitFollowing,
 		standby.shutDown,
@@ -122,7 +122,7 @@ func (g *golden) fillRecovery(w Way) error {
 		g.shutDown, // the chain continues in another term
 		func() error { return g.force(w) },
 		func() error { return g.change("second") },
-		g.cli("ca", "revoke", "self", "--name", "late"),
+		g.cli("cert", "revoke", "self", "--name", "late"),
 		g.fillKeys,
 		g.fillAgent,
 		g.cli("ca", "export", "self", "--out", exportFile),
@@ -160,8 +160,8 @@ func (g *golden) fillAgent() error {
 	config := fmt.Sprintf("certificates:\n- dir: %s\n  copy: {combined: %s}\n  reload-shell: echo >> %s\n",
 		g.Path(agentDir), g.Path(agentCopy), g.Path(agentReloads))
 	return steps(
-		g.cli("ca", "init", "short", "--mode", "self-signed", "--life", agentLifetime.String()),
-		g.cli("ca", "issue", "short", "--profile", "server", "--name", "site", "--host", "site.example.com", "--out", agentDir),
+		g.cli("ca", "create", "short", "--mode", "self-signed", "--cert-ttl", agentLifetime.String()),
+		g.cli("cert", "issue", "short", "--profile", "server", "--name", "site", "--host", "site.example.com", "--out", agentDir),
 		func() error { return os.WriteFile(g.Path(agentFile), []byte(config), 0o600) },
 		g.runAgent,
 	)
@@ -243,7 +243,7 @@ func serverWay() Way { return Ways()[0] }
 // a new certificate.
 func (s *Server) follow() error {
 	s.Process = s.Spawn(slices.Concat([]string{
-		"follow", "--endpoints", s.cluster.Admin.URL(clustertest.Client),
+		"standby", "run", "--endpoints", s.cluster.Admin.URL(clustertest.Client),
 		"--cacert", s.Path("identity", "ca.pem"), "--cert", s.Path("identity", "cert.pem"),
 		"--key", s.Path("identity", "key.pem"),
 	}, s.Args()[1:])...)
@@ -258,7 +258,7 @@ func (s *Server) awaitFollowing() error {
 			State, Reason string
 			Covered       time.Time
 		}
-		if err := runJSON(s.Host, &status, "follow", "status", "--data-dir", s.DataDir); err != nil {
+		if err := runJSON(s.Host, &status, "standby", "status", "--data-dir", s.DataDir); err != nil {
 			return err
 		}
 		if status.State != "following" || !status.Covered.After(now) {

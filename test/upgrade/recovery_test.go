@@ -172,7 +172,7 @@ func TestGoldenStandby(t *testing.T) {
 		s, r := open(t, format, "server-recovery", time.Minute)
 		check(t, s.loadContext())
 		standby := startStandby(t, s)
-		standby.Retry("follow", "status", "--data-dir", standby.DataDir)
+		standby.Retry("standby", "status", "--data-dir", standby.DataDir)
 		takeOver(t, standby, s, "--lost")
 		compareRestored(t, standby, &Record{Questions: r.at(momentStandby).Questions})
 		check(t, (&golden{Server: standby}).change("after the failover"))
@@ -190,7 +190,7 @@ func startStandby(t *testing.T, source *Server) *Server {
 func takeOver(t *testing.T, standby, source *Server, flags ...string) {
 	t.Helper()
 	flags = append(flags, "--data-dir", standby.DataDir, "--code-file", source.Path(codeFile))
-	standby.Must(append([]string{"follow", "take-over"}, flags...)...)
+	standby.Must(append([]string{"standby", "promote"}, flags...)...)
 	standby.AwaitLog(clustertest.ReadyLine)
 	standby.ClientTLS = source.ClientTLS
 }
@@ -208,7 +208,7 @@ func TestGoldenExport(t *testing.T) {
 		compare(t, s, &Record{Questions: slices.DeleteFunc(r.at(momentLast).Questions, func(q Question) bool {
 			return q.Path != "/holdfast/v1/ca/authorities/self/certs"
 		})})
-		s.Must("ca", "issue", "self", "--profile", "server", "--name", "new", "--host", "new.example.com", "--out", "new")
+		s.Must("cert", "issue", "self", "--profile", "server", "--name", "new", "--host", "new.example.com", "--out", "new")
 		verify(t, s, s.Path("new", "cert.pem"), s.Path("new", "key.pem"), old.Path("good", "ca.pem"), "new.example.com")
 		bad, err := tls.LoadX509KeyPair(old.Path("bad", "cert.pem"), old.Path("bad", "key.pem"))
 		check(t, err)

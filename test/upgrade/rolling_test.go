@@ -99,7 +99,7 @@ func startRolling(t *testing.T, release release, mode clustertest.Mode, configur
 	if r.Start(); mode != clustertest.Server {
 		return r
 	}
-	r.Must("ca", "init", "web")
+	r.Must("ca", "create", "web")
 	// The release's admin certificate must continue to work, and members must restart without a token.
 	admin, err := r.Admin.TLS()
 	check(t, err)

@@ -57,21 +57,21 @@ type rotated struct {
 	stopped bool // commands use --data-dir
 }
 
-// seal returns the arguments of a subcommand of `holdfast seal`.
-func (m *rotated) seal(args ...string) []string {
-	return m.Server.seal(m.way, m.stopped, args...)
+// onKeyring adds the flags that select the member's keyring to a command line.
+func (m *rotated) onKeyring(args ...string) []string {
+	return m.Server.onKeyring(m.way, m.stopped, args...)
 }
 
 func (m *rotated) keys() (s admintypes.SealState) {
 	m.t.Helper()
-	check(m.t, runJSON(m.Host, &s, m.seal("status")...))
+	check(m.t, runJSON(m.Host, &s, m.onKeyring("seal", "status")...))
 	return s
 }
 
 func (m *rotated) refused(want string, args ...string) {
 	m.t.Helper()
-	if _, err := m.Run(m.seal(args...)...); err == nil || !strings.Contains(err.Error(), want) {
-		m.t.Fatalf("seal %s: want an error with %q, got %v", args, want, err)
+	if _, err := m.Run(m.onKeyring(args...)...); err == nil || !strings.Contains(err.Error(), want) {
+		m.t.Fatalf("%s: want an error with %q, got %v", args, want, err)
 	}
 }
 
@@ -96,7 +96,7 @@ func (m *rotated) oldest() uint32 {
 func (m *rotated) rotateData() {
 	m.t.Helper()
 	before := m.keys().Generation
-	m.Must(m.seal("rotate")...)
+	m.Must(m.onKeyring("rotate", "data-keys")...)
 	if after := m.keys(); len(after.Generations) != 1 || m.oldest() <= before {
 		m.t.Fatalf("generation %d remains after the rotation: %+v", m.oldest(), after)
 	}
@@ -111,7 +111,7 @@ func (m *rotated) rotateKEK(codeFile string, flags ...string) {
 	key, err := os.ReadFile(strings.TrimPrefix(before.Key, "file:"))
 	check(t, err)
 	check(t, os.WriteFile(m.Path("previous-key"), key, 0o400))
-	m.Must(m.seal(append([]string{"rotate", "--kek"}, flags...)...)...)
+	m.Must(m.onKeyring(append([]string{"rotate", "kek"}, flags...)...)...)
 	if m.stopped { // Only a running member drops the previous slot.
 		m.stopped = false
 		check(t, m.Open(m.way, m.record))
@@ -122,7 +122,7 @@ func (m *rotated) rotateKEK(codeFile string, flags ...string) {
 		}
 		return nil
 	}))
-	m.Must(m.seal("verify")...)
+	m.Must(m.onKeyring("seal", "verify")...)
 	check(t, m.shutDown())
 	if oldest := m.oldest(); oldest <= before.Generation {
 		t.Errorf("a file still has generation %d", oldest)
@@ -172,8 +172,8 @@ func (m *rotated) golden() {
 		code = ""
 		for _, slot := range m.keys().Slots {
 			if slot.Recovery {
-				m.refused("--recovery-file", "rotate", "--kek")
-				m.Must(m.seal("slots", "remove", fmt.Sprint(slot.ID))...)
+				m.refused("--recovery-file", "rotate", "kek")
+				m.Must(m.onKeyring("seal", "slots", "remove", fmt.Sprint(slot.ID))...)
 			}
 		}
 	}
@@ -228,8 +228,8 @@ func rotationNeedsUpgrade(t *testing.T, release release) {
 		if m.stopped {
 			check(t, m.shutDown())
 		}
-		m.refused("finish the upgrade", "rotate")
-		m.refused("finish the upgrade", append([]string{"rotate", "--kek"}, withCode...)...)
+		m.refused("finish the upgrade", "rotate", "data-keys")
+		m.refused("finish the upgrade", append([]string{"rotate", "kek"}, withCode...)...)
 	}
 	restart(former)
 	hasKey("after a downgrade")
@@ -237,7 +237,7 @@ func rotationNeedsUpgrade(t *testing.T, release release) {
 	restart(today)
 	m.Retry("upgrade", "finish")
 	m.rotateData()
-	m.refused("--recovery-file", "rotate", "--kek")
+	m.refused("--recovery-file", "rotate", "kek")
 	m.rotateKEK(m.Path(sealCodeFile), withCode...)
 	restart(today)
 	hasKey("after the rotations")

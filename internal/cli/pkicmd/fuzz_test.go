@@ -51,7 +51,7 @@ func FuzzWords(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		fuzztest.Limit(t, len(text))
-		if d, err := parseTTL("--life", text); err == nil && d < 0 || err == nil && d == 0 && text != "" {
+		if d, err := parseTTL("--cert-ttl", text); err == nil && d < 0 || err == nil && d == 0 && text != "" {
 			t.Errorf("%q is a life of %s", text, d)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestUpdateWaitsForTheAuthority: right after `holdfast rotate ca` or `ca init` the endpoint is not ready, and Docker refuses the move.
+// TestUpdateWaitsForTheAuthority: right after `holdfast rotate ca` or `ca create` the endpoint is not ready, and Docker refuses the move.
 func TestUpdateWaitsForTheAuthority(t *testing.T) {
 	const (
 		unreachable = "rpc error: code = InvalidArgument desc = there must be at least one valid, reachable external CA corresponding to the desired CA certificate"

@@ -72,7 +72,7 @@ func TestOpenSSLTakesWhatIsTaken(t *testing.T) {
 	}
 }
 
-// TestNamedAsItsIssuer: "ca init web" and "ca issue web --name web" give both one name, and OpenSSL takes the certificate all the same.
+// TestNamedAsItsIssuer: "ca create web" and "cert issue web --name web" give both one name, and OpenSSL takes the certificate all the same.
 func TestNamedAsItsIssuer(t *testing.T) {
 	t.Parallel()
 	by, p, k, dir := named(t, "/CN=web"), DefaultPolicy(), key(t), t.TempDir()

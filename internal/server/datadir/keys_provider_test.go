@@ -73,7 +73,7 @@ func TestBorrowedSlotIsNotOverwritten(t *testing.T) {
 	k.wantSlots(a, b)
 }
 
-// The previous release left this pending change behind after `seal rotate --kek`.
+// The previous release left this pending change behind after a rotation of the KEK.
 func TestOutageDoesNotCompleteAChange(t *testing.T) {
 	t.Parallel()
 	a, b := providertest.StartKMS(t), providertest.StartKMS(t)

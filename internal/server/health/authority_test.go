@@ -56,7 +56,7 @@ func TestEndingCertificate(t *testing.T) {
 		}
 	}
 	e.Profile, e.UngrantedName = "client", "db"
-	if remedy := expiringCertificate(e, now).Remedy; !strings.Contains(remedy, `holdfast ca grant web --to WHO --profile client --name "db"`) || strings.Contains(remedy, "ca renew") {
+	if remedy := expiringCertificate(e, now).Remedy; !strings.Contains(remedy, `holdfast ca grant web --to WHO --profile client --name "db"`) || strings.Contains(remedy, "cert renew") {
 		t.Errorf("the remedy for a name that the grant does not allow is %q", remedy)
 	}
 	if e.Over = true; !strings.Contains(expiringCertificate(e, now).Remedy, "another CA") {

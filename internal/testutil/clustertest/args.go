@@ -19,7 +19,7 @@ func (h *Host) Args() (args []string) {
 			args = append(args, "-identity", h.Path("identity"))
 		}
 	case h.role == standby:
-		args = append(h.serverArgs("follow"), "--endpoints", strings.Join(h.c.Endpoints(), ","),
+		args = append(h.serverArgs("standby", "run"), "--endpoints", strings.Join(h.c.Endpoints(), ","),
 			"--cacert", h.Path("identity", "ca.pem"), "--cert", h.Path("identity", "cert.pem"), "--key", h.Path("identity", "key.pem"))
 	case h.c.Mode == Server:
 		args = h.serverArgs("server")
@@ -32,11 +32,10 @@ func (h *Host) Args() (args []string) {
 	return append(args, h.Flags...)
 }
 
-func (h *Host) serverArgs(command string) []string {
-	return []string{
-		command, "--name", h.Name, "--data-dir", h.DataDir, "--advertise-host", h.IP,
-		"--listen-client", h.URL(Client), "--listen-peer", h.URL(Peer), "--listen-public", h.URL(Public),
-	}
+func (h *Host) serverArgs(command ...string) []string {
+	return append(command,
+		"--name", h.Name, "--data-dir", h.DataDir, "--advertise-host", h.IP,
+		"--listen-client", h.URL(Client), "--listen-peer", h.URL(Peer), "--listen-public", h.URL(Public))
 }
 
 // InitialCluster returns the value of etcd's --initial-cluster.

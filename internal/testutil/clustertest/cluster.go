@@ -157,7 +157,7 @@ func (c *Cluster) NewStandby(name string) *Host {
 	c.t.Helper()
 	h := c.NewHost(name)
 	h.role = standby
-	c.Must("ca", "issue", "admin", "--name", name, "--out", h.Path("identity")) // every release has this role
+	c.Must("cert", "issue", "admin", "--name", name, "--out", h.Path("identity")) // every release has this role
 	return h
 }
 

@@ -51,8 +51,17 @@ func LabBinary(t testkit.TB) string {
 }
 
 // Release returns the binary of a commit. It builds the commit unless a variable such as
-// HOLDFAST_RELEASE_c21bc77 is set.
+// HOLDFAST_RELEASE_c21bc77 is set. The result accepts the current command names, also for a preview.
 func Release(t testkit.TB, commit string) string {
+	t.Helper()
+	binary := releasedBinary(t, commit)
+	if isPreview(commit) {
+		return withCurrentNames(t, binary)
+	}
+	return binary
+}
+
+func releasedBinary(t testkit.TB, commit string) string {
 	t.Helper()
 	variable, root := "HOLDFAST_RELEASE_"+commit[:7], Root(t)
 	if path := os.Getenv(variable); path != "" {

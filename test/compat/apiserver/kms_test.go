@@ -116,7 +116,7 @@ func TestKMSKeyRetirement(t *testing.T) {
 			return err
 		})
 	}
-	p.Must("kms", "rotate")
+	p.Must("rotate", "kms")
 	old := p.keys()[0]
 	if old.Objects != kmsSecrets {
 		t.Fatalf("the previous key is %+v, want %d objects", old, kmsSecrets)
@@ -138,7 +138,7 @@ func TestKMSKeyRetirement(t *testing.T) {
 	api.Eventually("the Secrets are readable without another restart", all)
 
 	// The running API server has to detect this rotation.
-	p.Must("kms", "rotate")
+	p.Must("rotate", "kms")
 	api.Eventually("the API server uses the current key", func() error {
 		if err := p.rewrite(0); err != nil {
 			return err

@@ -44,7 +44,7 @@ func TestUndoBringsBackANamespace(t *testing.T) {
 		send(http.MethodDelete, namespace+"/configmaps", "")
 		send(http.MethodPut, namespace+"/finalize", `{"metadata":{"name":"shop"},"spec":{"finalizers":[]}}`)
 		if source == "backups" {
-			p.Must("kms", "rotate")
+			p.Must("rotate", "kms")
 			p.Must("ctl", "compact", revision())
 			p.store.Retry("backup", "verify", p.Path("backups"), "--code-file", p.Path("code"), "--at", before)
 		}

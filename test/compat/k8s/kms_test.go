@@ -141,7 +141,7 @@ func TestKMSPluginServesKubernetesClient(t *testing.T) {
 	}
 
 	// Rotation: the id flips, old values are stale and readable.
-	c.Must("kms", "rotate")
+	c.Must("rotate", "kms")
 	a.mustPoll()
 	second := a.state.Load().EncryptedObjectKeyID
 	if second == first {
@@ -193,7 +193,7 @@ func mangled(t *testing.T, c *clustertest.Cluster, a *apiServer) {
 	refuse("an unknown key", &kmsservice.DecryptRequest{Ciphertext: sealed.Ciphertext, KeyID: "holdfast-0-9-0"})
 	refuse("a path for a key", &kmsservice.DecryptRequest{Ciphertext: sealed.Ciphertext, KeyID: "../encryption/x"})
 	refuse("no key", &kmsservice.DecryptRequest{Ciphertext: sealed.Ciphertext})
-	c.Must("kms", "rotate")
+	c.Must("rotate", "kms")
 	status, err := a.service.Status(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -210,13 +210,13 @@ func mangled(t *testing.T, c *clustertest.Cluster, a *apiServer) {
 // wrongRoles: a client of the store may not use keys, and a client with the role kms may do nothing else.
 func wrongRoles(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
-	c.Must("ca", "issue", "client", "--name", "alice", "--out", "alice")
+	c.Must("cert", "issue", "client", "--name", "alice", "--out", "alice")
 	endpoints := strings.ReplaceAll(strings.TrimSpace(readFile(t, c.Path("identity", "endpoints"))), "\n", ",")
 	asAlice := []string{"--endpoints", endpoints, "--cacert", "identity/ca.pem", "--cert", "alice/cert.pem", "--key", "alice/key.pem"}
 	asPlugin := []string{"--endpoints", endpoints, "--cacert", "identity/ca.pem", "--cert", "identity/identity.pem", "--key", "identity/identity.pem"}
 	for _, args := range [][]string{
-		append([]string{"kms", "status"}, asAlice...), append([]string{"kms", "rotate"}, asAlice...), append([]string{"kms", "enroll", "mallory", "--out", "mallory"}, asAlice...),
-		append([]string{"kms", "rotate"}, asPlugin...), append([]string{"kms", "enroll", "mallory", "--out", "mallory"}, asPlugin...),
+		append([]string{"kms", "status"}, asAlice...), append([]string{"rotate", "kms"}, asAlice...), append([]string{"kms", "enroll", "mallory", "--out", "mallory"}, asAlice...),
+		append([]string{"rotate", "kms"}, asPlugin...), append([]string{"kms", "enroll", "mallory", "--out", "mallory"}, asPlugin...),
 		append([]string{"seal", "encryption", "status"}, asPlugin...), append([]string{"debug", "raw-get", "--stored", "/registry/x"}, asPlugin...),
 		append([]string{"token", "create"}, asPlugin...), append([]string{"ca", "list"}, asAdminFlags(asPlugin)...),
 		append([]string{"ctl", "get", "/registry/x"}, asPlugin...), append([]string{"ctl", "put", "/registry/x", "y"}, asPlugin...), append([]string{"ctl", "member", "list"}, asPlugin...),
@@ -253,7 +253,7 @@ func revoked(t *testing.T, c *clustertest.Cluster, a *apiServer) {
 	if _, err := a.service.Status(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c.Must("ca", "revoke", "kms", "--name", "control-plane-1", "--reason", "keyCompromise")
+	c.Must("cert", "revoke", "kms", "--name", "control-plane-1", "--reason", "keyCompromise")
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	_, err := a.service.Status(ctx)

@@ -104,16 +104,16 @@ func (r *rotating) newKeyFile() string {
 
 // begin runs the command that starts the rotation of member i.
 func (r *rotating) begin(i int, keyFile string) error {
-	args := []string{"seal", "rotate", "--no-wait", r.At(i)}
+	args := []string{"rotate", "data-keys"}
 	switch {
 	case r.secret:
-		args = append(args, "--new-key", keyFile)
+		args = []string{"rotate", "kek", "--new-key", keyFile}
 	case r.move:
-		args = append(args, "--to", r.provider)
+		args = []string{"rotate", "kek", "--to", r.provider}
 	case r.kek:
-		args = append(args, "--kek")
+		args = []string{"rotate", "kek"}
 	}
-	_, err := r.Run(args...)
+	_, err := r.Run(append(args, "--no-wait", r.At(i))...)
 	return err
 }
 

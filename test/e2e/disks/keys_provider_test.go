@@ -23,7 +23,7 @@ func TestKeysCannotMoveToVaultStoredInCluster(t *testing.T) {
 	t.Parallel()
 	vault := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"storage_type": "etcd"}`) }))
 	t.Cleanup(vault.Close)
-	l, move := fixture.NewLoadedCluster(fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))), []string{"seal", "rotate", "--to", "transit:" + vault.URL + "/transit/k"}
+	l, move := fixture.NewLoadedCluster(fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))), []string{"rotate", "kek", "--to", "transit:" + vault.URL + "/transit/k"}
 	for batch := range 11 { // more than one page of the search
 		var puts []any
 		for i := range 100 {
@@ -79,7 +79,7 @@ func holdfastProvider(t *testing.T) fixture.Provider {
 		Rotate: func() func() {
 			var previous struct{ KeyID string }
 			testkit.Check(t, json.Unmarshal([]byte(keeper.Must("kms", "status", "-o", "json")), &previous))
-			keeper.Must("kms", "rotate")
+			keeper.Must("rotate", "kms")
 			return func() { keeper.Must("kms", "disable", previous.KeyID) }
 		},
 	}
@@ -126,14 +126,14 @@ func TestClusterCannotBeItsOwnKeyProvider(t *testing.T) {
 		t.Helper()
 		keyring, keyFile := filepath.Join(first.Members[0].DataDir, "KEYRING"), first.KeyFile(0)
 		before := slices.Concat(fixture.ReadFile(t, keyring), fixture.ReadFile(t, keyFile))
-		first.Admin.Refused([]string{"seal", "rotate", "--to", "kms:" + socket}, "this cluster")
+		first.Admin.Refused([]string{"rotate", "kek", "--to", "kms:" + socket}, "this cluster")
 		first.Admin.Refused([]string{"seal", "slots", "add", "kms:" + socket}, "this cluster")
 		if !bytes.Equal(before, slices.Concat(fixture.ReadFile(t, keyring), fixture.ReadFile(t, keyFile))) {
 			t.Error("a refused command has changed the keys")
 		}
 	}
 	refused(ofFirst)
-	second.Must("seal", "rotate", "--to", "kms:"+ofFirst)
+	second.Must("rotate", "kek", "--to", "kms:"+ofFirst)
 	refused(ofSecond)
 	first.RestartAll()
 	second.RestartAll()

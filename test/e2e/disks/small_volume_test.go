@@ -252,7 +252,7 @@ func TestReencryptionWaitsForSpace(t *testing.T) {
 		socket := fixture.SocketPath(t)
 		v := layOutSmallVolume(t, 1, "--admin-socket", socket).startAll()
 		testkit.Check(t, v.write(80, 64<<10))
-		rotate := []string{"seal", "rotate", "--no-wait", "--rate", "8MiB", "--endpoints", "unix://" + socket}
+		rotate := []string{"rotate", "data-keys", "--no-wait", "--rate", "8MiB", "--endpoints", "unix://" + socket}
 		v.leave(free)
 		if out, err := v.Run(rotate...); err == nil || !strings.Contains(out, "not enough free disk space") {
 			t.Fatalf("the rotation was not refused: %v\n%s", err, out)

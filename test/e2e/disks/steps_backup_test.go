@@ -63,7 +63,7 @@ func TestKilledRestoreCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	s, code := backedUp(t)
 	want := s.Must("ctl", "get", "--prefix", "/registry/")
-	s.Must("backup", s.Path("all.backup"))
+	s.Must("backup", "create", s.Path("all.backup"))
 	testkit.Check(t, s.Members[0].Stop())
 	f := &filling{
 		name: "A restore", host: s.Admin,
@@ -102,7 +102,7 @@ func TestKilledBackupLeavesNoPartialFile(t *testing.T) {
 	}
 	kills := 0
 	for n := 1; ; n++ {
-		killed := k.command(t, n, s.Admin, "backup", place)
+		killed := k.command(t, n, s.Admin, "backup", "create", place)
 		if there := whole("killed before " + killed); killed == "" {
 			if there != 1 {
 				t.Errorf("a backup that was not killed has made %d files", there)
@@ -113,7 +113,7 @@ func TestKilledBackupLeavesNoPartialFile(t *testing.T) {
 	}
 	cuts, done := 0, false
 	for bytes := int64(1000); !done; bytes += bytes / 2 {
-		out, err := s.Run("backup", place, "--endpoints", cutAfter(t, s.Members[0].Port(clustertest.Client), bytes))
+		out, err := s.Run("backup", "create", place, "--endpoints", cutAfter(t, s.Members[0].Port(clustertest.Client), bytes))
 		there := whole(fmt.Sprintf("cut off after %d bytes", bytes))
 		if done = err == nil; done && there != 1 || !done && (there != 0 || !strings.Contains(out, "error: ")) {
 			t.Errorf("cut off after %d bytes there are %d backups: %v\n%s", bytes, there, err, out)

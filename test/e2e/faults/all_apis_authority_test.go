@@ -53,10 +53,10 @@ type authorityLoads struct {
 func newAuthorityLoads(h *allAPIs) *authorityLoads {
 	t := h.T
 	a := &authorityLoads{h: h, issued: new(testkit.Ledger), revoked: new(testkit.Ledger), nodes: new(testkit.Ledger), founded: new(testkit.Ledger), sealed: new(testkit.Ledger)}
-	h.Must("ca", "init", "corp", "--mode", "self-signed", "--subject", "/O=Example/CN=Corp", "--profiles", "etcd-client")
-	h.Must("ca", "init", "inner")
-	h.Must("ca", "init", "outer", "--mode", "external", "--csr-out", filepath.Join(h.given, "outer.csr"))
-	h.Must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
+	h.Must("ca", "create", "corp", "--mode", "self-signed", "--subject", "/O=Example/CN=Corp", "--profiles", "etcd-client")
+	h.Must("ca", "create", "inner")
+	h.Must("ca", "create", "outer", "--mode", "external", "--csr-out", filepath.Join(h.given, "outer.csr"))
+	h.Must("ca", "create", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
 	dir := filepath.Join(h.given, "swarm")
 	var made struct{ Cluster, Serial string }
 	testkit.Check(t, json.Unmarshal([]byte(h.Must("swarm", "bootstrap", "swarm", "--url", h.Members[0].URL(cfsslPort), "--dir", dir, "--output", "json")), &made))
@@ -92,8 +92,8 @@ func poolOf(t testing.TB, data []byte) *x509.CertPool {
 func (a *authorityLoads) loads() []*task {
 	a.kms = &task{name: "kms", pause: 5 * time.Millisecond, step: a.seal, verify: a.verifySealed}
 	return []*task{
-		{name: "ca issue", pause: 10 * time.Millisecond, step: a.issue, verify: a.verifyIssued},
-		{name: "ca revoke", pause: 50 * time.Millisecond, step: a.revoke, verify: a.verifyRevoked},
+		{name: "cert issue", pause: 10 * time.Millisecond, step: a.issue, verify: a.verifyIssued},
+		{name: "cert revoke", pause: 50 * time.Millisecond, step: a.revoke, verify: a.verifyRevoked},
 		{name: "cfssl sign", pause: 20 * time.Millisecond, step: a.enrol, verify: a.verifyNodes},
 		{name: "ca found", pause: 300 * time.Millisecond, step: a.found, verify: a.verifyFounded},
 		a.kms,
@@ -327,7 +327,7 @@ func matches(t testing.TB, what string, l *testkit.Ledger, have map[string]strin
 }
 
 func (a *authorityLoads) verifyIssued(t testing.TB, ctx context.Context, who int) {
-	matches(t, fmt.Sprintf("ca issue, member %d", who), a.issued, a.certificates(t, ctx, who, "corp"))
+	matches(t, fmt.Sprintf("cert issue, member %d", who), a.issued, a.certificates(t, ctx, who, "corp"))
 }
 
 func (a *authorityLoads) verifyNodes(t testing.TB, ctx context.Context, who int) {
@@ -348,7 +348,7 @@ func (a *authorityLoads) verifyRevoked(t testing.TB, ctx context.Context, who in
 			have[c.Serial] = c.Reason
 		}
 	}
-	fixture.CheckLedger(t, fmt.Sprintf("ca revoke, member %d", who), a.revoked, have)
+	fixture.CheckLedger(t, fmt.Sprintf("cert revoke, member %d", who), a.revoked, have)
 	var list []byte
 	_, err := ask(ctx, a.h.web[who], http.MethodGet, a.h.Members[who].URL(clustertest.Client)+"/holdfast/v1/ca/authorities/corp/crl", nil, &list)
 	testkit.Check(t, err)

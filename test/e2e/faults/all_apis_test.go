@@ -204,7 +204,7 @@ func (h *allAPIs) start(i int) {
 func (h *allAPIs) issueAside(authority, name string, more ...string) (*tls.Config, string) {
 	h.T.Helper()
 	dir := filepath.Join(h.given, authority+"-"+name)
-	h.Must(append([]string{"ca", "issue", authority, "--name", name, "--out", dir}, more...)...)
+	h.Must(append([]string{"cert", "issue", authority, "--name", name, "--out", dir}, more...)...)
 	conf := fixture.LoadIdentity(h.T, dir)
 	h.noteKey(authority+" "+name, conf.Certificates[0].PrivateKey)
 	return conf, dir

@@ -190,7 +190,7 @@ func (l *longList) cutAtProxy() {
 			}(c)
 		}
 	}()
-	l.Must("ca", "issue", "big", "--profile", "server", "--name", "front", "--host", "127.0.0.1", "--out", "front")
+	l.Must("cert", "issue", "big", "--profile", "server", "--name", "front", "--host", "127.0.0.1", "--out", "front")
 	listen := fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
 	proxy := l.Admin.Spawn("proxy", l.Path("front"), "--listen", listen, "--to", behind.Addr().String())
 	l.timed("the start of the proxy", func() {

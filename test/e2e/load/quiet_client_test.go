@@ -49,7 +49,7 @@ func startQuietClient(c *fixture.TestCluster, o quietOptions) *quietClient {
 	if c.Mode == clustertest.Etcd {
 		o.CAFile, o.CertFile, o.KeyFile = c.CA.CertFile(), c.ClientCert.CertFile(), c.ClientCert.KeyFile()
 	} else {
-		c.Must("ca", "issue", "admin", "--name", "quiet", "--out", "quiet")
+		c.Must("cert", "issue", "admin", "--name", "quiet", "--out", "quiet")
 		o.CAFile, o.CertFile, o.KeyFile = c.Path("quiet", "ca.pem"), c.Path("quiet", "cert.pem"), c.Path("quiet", "key.pem")
 	}
 	options, err := json.Marshal(o)

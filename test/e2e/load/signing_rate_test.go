@@ -65,7 +65,7 @@ func TestSigningRateIsReported(t *testing.T) {
 
 func signingRate(t *testing.T, members int, csrs, requests [][]byte) {
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, members, fixture.ListenPKI))
-	s.Must("ca", "init", "web")
+	s.Must("ca", "create", "web")
 	admin, _ := s.Issue("admin", "load")
 	load := rateLoad{s, &http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: admin, MaxIdleConnsPerHost: rateClients}}}
 	defer load.client.CloseIdleConnections()

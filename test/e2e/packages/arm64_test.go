@@ -126,7 +126,7 @@ func restoreEachOthersBackups(t *testing.T, amd64, arm64 string) {
 			values, m := sizedValues{}, c.Members[0]
 			values.add(c, 0)
 			testkit.Check(t, os.WriteFile(c.Path("code"), []byte(c.Must("backup", "recovery", "create")), 0o600))
-			c.Must("backup", "all.backup")
+			c.Must("backup", "create", "all.backup")
 			m.Kill()
 
 			m.Binary, m.DataDir = way.to, c.Path("restored")

@@ -210,7 +210,7 @@ func (h containerHost) composeHealthAndRestore() {
 	}
 	h.must(compose("1") + holdfast + "ctl put a kept")
 	h.must(compose("1") + "down; " + compose("1") + "up -d --wait")
-	h.must(compose("1") + holdfast + "backup recovery create >code; " + compose("1") + holdfast + "backup holdfast.backup")
+	h.must(compose("1") + holdfast + "backup recovery create >code; " + compose("1") + holdfast + "backup create holdfast.backup")
 	h.must("mkdir backup; mv code backup; " + compose("1") + "cp holdfast:/var/lib/holdfast/holdfast.backup backup; chown -R 65532 backup")
 
 	health := "exec -T holdfast " + strings.TrimPrefix(h.must(`docker inspect -f '{{join .Config.Healthcheck.Test " "}}' m1-holdfast-1`), "CMD ")

@@ -28,7 +28,7 @@ type prometheus struct {
 
 func newPrometheus(t *testing.T, s *fixture.TestCluster, targets []int) *prometheus {
 	t.Helper()
-	s.Must("ca", "issue", "client", "--name", "prometheus", "--out", s.Path("prometheus"))
+	s.Must("cert", "issue", "client", "--name", "prometheus", "--out", s.Path("prometheus"))
 	rules, err := filepath.Abs("../../../deploy/prometheus/alerts.yaml")
 	testkit.Check(t, err)
 	var list []string

@@ -30,7 +30,7 @@ func TestCFSSLClientObtainsCertificatesWithGrant(t *testing.T) {
 		}
 		return out
 	}
-	s.Must("ca", "init", "web")
+	s.Must("ca", "create", "web")
 	text := s.Must("ca", "grant", "web", "--to", "ci", "--cfssl", "--profile", "server,client", "--host", "*.ci.example")
 	var config struct {
 		Keys    map[string]struct{ Key string } `json:"auth_keys"`

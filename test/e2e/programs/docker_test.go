@@ -48,11 +48,11 @@ func requireDocker(t *testing.T) {
 func newEngine(t *testing.T, s *fixture.TestCluster) *engine {
 	t.Helper()
 	e := &engine{TestCluster: s, port: testkit.FreePort(t)}
-	e.Must("ca", "init", "docker", "--mode", "self-signed", "--profiles", "docker-engine,docker-client")
-	e.Must("ca", "issue", "docker", "--profile", "docker-engine", "--name", "engine", "--host", "127.0.0.1", "--out", e.Path("engine"))
+	e.Must("ca", "create", "docker", "--mode", "self-signed", "--profiles", "docker-engine,docker-client")
+	e.Must("cert", "issue", "docker", "--profile", "docker-engine", "--name", "engine", "--host", "127.0.0.1", "--out", e.Path("engine"))
 	var trusted []byte
 	for _, name := range []string{"team", "stray"} { // authorities with a root above them
-		e.Must("ca", "init", name)
+		e.Must("ca", "create", name)
 		e.client(name, name+"-client")
 		more, err := os.ReadFile(e.Path(name+"-client", "ca.pem"))
 		testkit.Check(t, err)
@@ -138,7 +138,7 @@ func (e *engine) startPlugin() {
 // client issues a certificate for somebody.
 func (e *engine) client(authority, name string) {
 	e.T.Helper()
-	e.Must("ca", "issue", authority, "--profile", "docker-client", "--name", name, "--out", e.Path(name))
+	e.Must("cert", "issue", authority, "--profile", "docker-client", "--name", name, "--out", e.Path(name))
 }
 
 // docker runs docker's client as somebody at a port; as nobody it is root at the engine's own socket.
@@ -188,7 +188,7 @@ func TestDockerRefusesRevokedAndUnauthorizedClients(t *testing.T) {
 	// Several authorities: dockerd trusts all of them, and the plugin those that it follows.
 	e.says(false, "CONTAINER", "team-client", e.port, "ps")
 	e.says(true, "from a CA whose revocations this host does not track", "stray-client", e.port, "ps")
-	e.Must("ca", "revoke", "team", "--name", "team-client")
+	e.Must("cert", "revoke", "team", "--name", "team-client")
 	testkit.Until(t, "a client of the second authority is refused", func() bool {
 		out, err := e.docker("team-client", e.port, "ps").CombinedOutput()
 		return err != nil && strings.Contains(string(out), "the certificate is revoked")
@@ -208,7 +208,7 @@ func TestDockerRefusesRevokedAndUnauthorizedClients(t *testing.T) {
 			return events.Log.Contains("volume create")
 		})
 		begun := time.Now()
-		e.Must("ca", "revoke", "docker", "--name", name)
+		e.Must("cert", "revoke", "docker", "--name", name)
 		revoked := time.Now()
 		select {
 		case <-events.Done():

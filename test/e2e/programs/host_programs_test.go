@@ -54,7 +54,7 @@ resources:
 			}
 			return nil
 		},
-		Revoke: []string{"ca", "revoke", "docker", "--name", "bob"},
+		Revoke: []string{"cert", "revoke", "docker", "--name", "bob"},
 		Refuses: func() bool {
 			out, err := e.docker("bob", e.port, "ps").CombinedOutput()
 			return err != nil && strings.Contains(string(out), "the certificate is revoked")

@@ -40,7 +40,7 @@ type kubernetes struct {
 func newKubernetes(s *fixture.TestCluster, flags ...string) *kubernetes {
 	s.T.Helper()
 	etcd := clustertest.EtcdProgram(s.T, "etcd")
-	s.Must("ca", "init", "hosts")
+	s.Must("ca", "create", "hosts")
 	etcds := etcdHosts(s, etcd)
 	k := &kubernetes{t: s.T, server: apiserverHost(s, 0, kubeAPIServer(s.T), etcds), client: newCertHost(s, "client", 0, "client")}
 	k.server.Args = append(k.server.Args, flags...)
@@ -123,7 +123,7 @@ func TestServiceAccountsGetCertificates(t *testing.T) {
 	keys, err := k.call(http.MethodGet, "/openid/v1/jwks", "")
 	testkit.Check(t, err)
 	testkit.Check(t, os.WriteFile(s.Path("keys.json"), []byte(keys), 0o600))
-	s.Must("ca", "init", "web")
+	s.Must("ca", "create", "web")
 	origin := s.Must("ca", "grant", "web", "--to", "shop", "--profile", "server", "--oidc-issuer", "https://kubernetes.default.svc", "--oidc-jwks", "keys.json",
 		"--audience", "holdfast", "--claim", "kubernetes.io/namespace=shop", "--host", "{kubernetes.io/serviceaccount/name}.shop.svc")
 	testkit.Check(t, os.WriteFile(s.Path("origin.yaml"), []byte(origin), 0o600))
@@ -139,13 +139,13 @@ func TestServiceAccountsGetCertificates(t *testing.T) {
 	} {
 		out := fmt.Sprint("workload", i)
 		testkit.Check(t, os.WriteFile(s.Path("token"), []byte(c.token), 0o600))
-		args := []string{"ca", "issue", "web", "--oidc-token-file", "token", "--origin", "origin.yaml", "--profile", "server", "--name", c.host, "--host", c.host, "--out", out}
+		args := []string{"cert", "issue", "web", "--oidc-token-file", "token", "--origin", "origin.yaml", "--profile", "server", "--name", c.host, "--host", c.host, "--out", out}
 		if c.refusal != "" {
 			s.Admin.Refused(args, c.refusal)
 			continue
 		}
 		s.Must(args...)
 		s.MustOpenSSL("verify", "-CAfile", out+"/ca.pem", "-untrusted", out+"/cert.pem", "-verify_hostname", c.host, out+"/cert.pem")
-		s.Admin.Refused([]string{"ca", "renew", out, "--origin", "origin.yaml"}, "token")
+		s.Admin.Refused([]string{"cert", "renew", out, "--origin", "origin.yaml"}, "token")
 	}
 }

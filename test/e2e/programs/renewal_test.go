@@ -29,9 +29,9 @@ func TestProgramsServeWhileCertificatesAreRenewed(t *testing.T) {
 	t.Parallel()
 	nginx := fixture.Program(t, "nginx")
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1))
-	s.Must("ca", "init", "short", "--mode", "self-signed", "--life", "30s", "--max-life", "1d")
-	s.Must("ca", "issue", "short", "--profile", "server", "--name", "site", "--host", "127.0.0.1", "--out", s.Path("site"))
-	s.Must("ca", "issue", "short", "--profile", "etcd-server", "--name", "etcd", "--host", "127.0.0.1", "--out", s.Path("etcd"))
+	s.Must("ca", "create", "short", "--mode", "self-signed", "--cert-ttl", "30s", "--max-ttl", "1d")
+	s.Must("cert", "issue", "short", "--profile", "server", "--name", "site", "--host", "127.0.0.1", "--out", s.Path("site"))
+	s.Must("cert", "issue", "short", "--profile", "etcd-server", "--name", "etcd", "--host", "127.0.0.1", "--out", s.Path("etcd"))
 	sitePort, metricsPort := testkit.FreePort(t), testkit.FreePort(t)
 
 	conf := s.Path("nginx.conf")

@@ -13,7 +13,7 @@ import (
 
 func newCertHost(s *fixture.TestCluster, kind string, n int, profile string) *fixture.CertHost {
 	h := &fixture.CertHost{S: s, Kind: kind, Name: fmt.Sprint(kind, n), Address: fmt.Sprint("127.0.0.1:", testkit.FreePort(s.T)), Restarts: new(atomic.Int64)}
-	s.Must("ca", "issue", "hosts", "--profile", profile, "--name", h.Name, "--host", "127.0.0.1", "--out", h.Name)
+	s.Must("cert", "issue", "hosts", "--profile", profile, "--name", h.Name, "--host", "127.0.0.1", "--out", h.Name)
 	return h
 }
 

@@ -19,8 +19,8 @@ import (
 func TestRotationOfAllKeysFollowsItsPlan(t *testing.T) {
 	t.Parallel()
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
-	s.Must("ca", "init", "web")
-	s.Must("ca", "init", "corp", "--mode", "external", "--csr-out", "corp.csr")
+	s.Must("ca", "create", "web")
+	s.Must("ca", "create", "corp", "--mode", "external", "--csr-out", "corp.csr")
 	testkit.Check(t, os.WriteFile(s.Path("former"), []byte(s.Must("backup", "recovery", "create")), 0o600))
 	id := regexp.MustCompile(`(\w+), started, m2,`).FindStringSubmatch(s.Must("ctl", "member", "list"))[1]
 	s.Admin.Retry("ctl", "member", "remove", id)
@@ -54,8 +54,8 @@ func TestRotationCompletesAfterKills(t *testing.T) {
 	t.Parallel()
 	rounds, random := sample.Pick(4, 20), fixture.Random(t) // four rounds cover each set of victims
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
-	s.Must("ca", "init", "web")
-	s.Must("ca", "issue", "web", "--profile", "client", "--name", "host", "--out", "host")
+	s.Must("ca", "create", "web")
+	s.Must("cert", "issue", "web", "--profile", "client", "--name", "host", "--out", "host")
 	kills, interrupted := 0, 0
 	for round := range rounds {
 		code := fmt.Sprint("code", round)
@@ -88,18 +88,18 @@ func TestRotationCompletesAfterKills(t *testing.T) {
 		})
 		s.Admin.Retry("rotate", "ca", "web", "--apply")
 		s.Admin.Retry("rotate", "ca", "web", "--finish")
-		s.Admin.Retry("ca", "renew", "host")
+		s.Admin.Retry("cert", "renew", "host")
 		s.MustOpenSSL("verify", "-CAfile", "host/ca.pem", "host/cert.pem")
 		for i := range s.Members {
 			at := "--endpoints=" + s.Members[i].URL(clustertest.Client)
 			s.Admin.Retry("kms", "status", at)
-			s.Admin.Retry("ca", "issue", "web", at, "--profile", "client", "--name", "other", "--out", fmt.Sprint("other", round, "-", i))
+			s.Admin.Retry("cert", "issue", "web", at, "--profile", "client", "--name", "other", "--out", fmt.Sprint("other", round, "-", i))
 			if out := s.Admin.Retry("ctl", at, "get", "--prefix", "round/"); strings.Count(out, "written") != round+1 {
 				t.Errorf("member %d: want %d keys, got:\n%s", i, round+1, out)
 			}
 		}
 		testkit.Until(t, "the root's key is in backups", func() bool { return strings.Contains(s.Admin.Retry("backup", "recovery", "show"), "in every backup") })
-		s.Admin.Retry("backup", code+".backup")
+		s.Admin.Retry("backup", "create", code+".backup")
 	}
 	for round := range rounds {
 		s.Must("backup", "verify", "--code-file", fmt.Sprint("code", round), fmt.Sprint("code", round, ".backup"))

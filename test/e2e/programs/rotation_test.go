@@ -30,7 +30,7 @@ func TestRotationOfRootsKeepsProgramsServing(t *testing.T) {
 		return
 	}
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 3))
-	s.Must("ca", "init", "hosts")
+	s.Must("ca", "create", "hosts")
 	etcds, client := etcdHosts(s, etcd), newCertHost(s, "client", 0, "client")
 	f := &fleet{s: s, client: client, servers: append(etcds, apiserverHost(s, 0, apiserver, etcds), apiserverHost(s, 1, apiserver, etcds), dockerHost(s, 0), nginxHost(s, 0))}
 	down := []*fixture.CertHost{newCertHost(s, "client", 1, "client"), dockerHost(s, 1), nginxHost(s, 1)}

@@ -55,15 +55,15 @@ func TestS3BackupsCanBeRestored(t *testing.T) {
 	testkit.Check(t, os.WriteFile(code, []byte(s.Must("backup", "recovery", "create")), 0o600))
 	s.Must("ctl", "put", "k", "by hand")
 	testkit.Eventually(t, "the S3 server accepts a backup", func() error {
-		if out, err := run(good, "backup", place); err != nil {
+		if out, err := run(good, "backup", "create", place); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
 	})
 	for want, try := range map[string]func() (string, error){
-		"S3 rejected the credentials":  func() (string, error) { return run(as("someone", "wrong"), "backup", place) },
-		"no S3 credentials were found": func() (string, error) { return run(nil, "backup", place) },
-		"the S3 bucket does not exist": func() (string, error) { return run(good, "backup", strings.Replace(place, "backups", "nothing", 1)) },
+		"S3 rejected the credentials":  func() (string, error) { return run(as("someone", "wrong"), "backup", "create", place) },
+		"no S3 credentials were found": func() (string, error) { return run(nil, "backup", "create", place) },
+		"the S3 bucket does not exist": func() (string, error) { return run(good, "backup", "create", strings.Replace(place, "backups", "nothing", 1)) },
 		"S3 rejected the credentials ": func() (string, error) {
 			out, err := run(as("someone", "wrong"), "backup", "schedule", place)
 			return out + " ", err
@@ -145,7 +145,7 @@ func checkLockedBucket(t *testing.T, port int, must func(...string) string) {
 	testkit.Check(t, admin.MakeBucket(t.Context(), "locked", minio.MakeBucketOptions{ObjectLocking: true}))
 	testkit.Check(t, admin.SetObjectLockConfig(t.Context(), "locked", new(minio.Governance), new(uint(1)), new(minio.Days)))
 	place := "s3://locked/prod?endpoint=http://" + endpoint
-	must("backup", place)
+	must("backup", "create", place)
 	for range 2 {
 		if out := must("backup", "schedule", place); !strings.Contains(out, "noncurrent versions") || !strings.Contains(out, "GOVERNANCE until") {
 			t.Errorf("the probe does not report versioning and Object Lock:\n%s", out)

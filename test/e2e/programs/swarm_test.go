@@ -125,7 +125,7 @@ func TestDockerSwarmKeepsServingWhileItsCAChanges(t *testing.T) {
 	port := testkit.FreePort(t)
 	url := fmt.Sprintf("https://10.77.0.1:%d", port)
 	s := fixture.WithClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Flags("--listen-cfssl", "swarm="+url)))
-	s.Must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
+	s.Must("ca", "create", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
 	hosts := newHosts(s, 2)
 	first, second := hosts[0], hosts[1]
 	manager := []string{"--docker", first.socket()}
@@ -139,9 +139,9 @@ func TestDockerSwarmKeepsServingWhileItsCAChanges(t *testing.T) {
 	// What cannot work changes nothing.
 	s.Admin.Refused([]string{"swarm", "move", "swarm", "--url", url, "--docker", second.socket()}, "not a swarm manager")
 	s.Admin.Refused(append([]string{"swarm", "move", "swarm", "--url", "https://10.77.0.1:1"}, manager...), "the swarm's leader cannot connect", "connection refused")
-	s.Must("ca", "init", "strict", "--mode", "self-signed", "--profiles", "swarm-node,server", "--subject", "/O=Example/CN=strict", "--field", "organizationName=match")
+	s.Must("ca", "create", "strict", "--mode", "self-signed", "--profiles", "swarm-node,server", "--subject", "/O=Example/CN=strict", "--field", "organizationName=match")
 	s.Admin.Refused(append([]string{"swarm", "move", "strict", "--url", url}, manager...), "organizationName")
-	s.Must("ca", "init", "web", "--mode", "self-signed", "--profiles", "server")
+	s.Must("ca", "create", "web", "--mode", "self-signed", "--profiles", "server")
 	s.Admin.Refused(append([]string{"swarm", "move", "web", "--url", url}, manager...), "swarm-node")
 	issued := func(by string) {
 		t.Helper()

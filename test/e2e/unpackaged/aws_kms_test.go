@@ -64,9 +64,9 @@ func (a *awsLab) serve(keys map[string]string) {
 func (a *awsLab) rotate(outcome string, args ...string) {
 	a.t.Helper()
 	var r struct{ Outcome string }
-	testkit.Check(a.t, json.Unmarshal([]byte(a.Must(append([]string{"seal", "rotate", "-o", "json"}, args...)...)), &r))
+	testkit.Check(a.t, json.Unmarshal([]byte(a.Must(append([]string{"rotate", "kek", "-o", "json"}, args...)...)), &r))
 	if r.Outcome != outcome {
-		a.t.Fatalf("seal rotate %v is %s, want %s", args, r.Outcome, outcome)
+		a.t.Fatalf("rotate kek %v is %s, want %s", args, r.Outcome, outcome)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestAWSKeyRotationLosesNoData(t *testing.T) {
 			a.RestartAll()
 			a.wantSlots(first, second)
 			list(second, first)
-			a.rotate("complete", "--kek")
+			a.rotate("complete")
 			a.startsWithOnly("a")
 			a.startsWithOnly("b")
 			a.rotate("pending", "--to", second)
@@ -135,7 +135,7 @@ func TestAWSKeyRotationLosesNoData(t *testing.T) {
 			a.startsWithOnly("d")
 			a.cloud.Set(awsKey("d"), providertest.Disabled)
 			a.serve(map[string]string{first: "e"})
-			a.rotate("complete", "--kek")
+			a.rotate("complete")
 			a.wantSlots(first)
 			a.startsWithOnly("e")
 		})
