@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// TestMissingArgument: a command that needs an argument says so when there is none, also if it has commands of its own.
+// TestMissingArgument: a command that needs an argument says so when there is none.
 func TestMissingArgument(t *testing.T) {
 	tried := map[string]bool{}
 	var visit func(c *cobra.Command)
@@ -29,7 +29,7 @@ func TestMissingArgument(t *testing.T) {
 		}
 	}
 	visit(newRoot(""))
-	if !tried["holdfast backup"] || !tried["holdfast backup verify"] {
+	if !tried["holdfast backup create"] || !tried["holdfast backup verify"] {
 		t.Errorf("tried only %v", tried)
 	}
 }
@@ -38,8 +38,8 @@ func TestMissingArgument(t *testing.T) {
 func TestTooManyArguments(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ line, want string }{
-		{"backup /mnt/a /mnt/b", "wrong number of arguments (2): holdfast backup create TO"},
-		{"backup s3://a/b c d", "wrong number of arguments (3): holdfast backup create TO"},
+		{"backup create /mnt/a /mnt/b", "wrong number of arguments (2): holdfast backup create TO"},
+		{"backup create s3://a/b c d", "wrong number of arguments (3): holdfast backup create TO"},
 		{"backup verfy a.backup", `unknown command "verfy" for "holdfast backup": did you mean verify?`},
 		{"backup verify a b", "wrong number of arguments (2): holdfast backup verify FROM"},
 		{"kms a b", `unknown command "a" for "holdfast kms"`},
@@ -60,7 +60,7 @@ func TestServiceUsage(t *testing.T) {
 		"restore b --service --data-dir d":                   "--data-dir cannot be combined",
 		"restore b --service --config c":                     "--config cannot be combined",
 		"restore b --service --peer-urls https://a:1":        "--peer-urls cannot be combined",
-		"standby run --service --data-dir d":                      "--data-dir cannot be combined",
+		"standby run --service --data-dir d":                 "--data-dir cannot be combined",
 		"restore b --replace":                                "--replace requires --service",
 		"server --replace":                                   "--replace requires --service",
 		"server --service":                                   "requires either",
@@ -80,7 +80,7 @@ func TestOutputPathIsLocal(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"ca export web --out s3:/b/web":     "a path on this host",
-		"cert issue web --out json":           "--output json",
+		"cert issue web --out json":         "--output json",
 		"kms enroll api --out gs://b/certs": "a path on this host",
 	} {
 		root := newRoot("")

@@ -48,7 +48,7 @@ func checkNames(root *cobra.Command, args []string) error {
 	cmd, rest := resolve(root, args)
 	if len(rest) > 0 && commandName.MatchString(rest[0]) {
 		known := func(c string) bool { return strings.HasPrefix(c, rest[0]+"\t") }
-		if cmd.HasSubCommands() && cmd.ValidateArgs(rest[:1]) != nil ||
+		if cmd.HasSubCommands() ||
 			cmd.Name() == "consul" && cmd.DisableFlagParsing && !slices.ContainsFunc(consulcmd.Completions(), known) {
 			return fmt.Errorf("%s has no command %q", cmd.CommandPath(), rest[0])
 		}
@@ -73,7 +73,8 @@ func TestCheckNames(t *testing.T) {
 	for script, valid := range map[string]bool{
 		"$ holdfast ca create NAME [--ttl 1d] -o json # --nonsense": true,
 		"holdfast status | grep --count x":                          true,
-		"holdfast backup nightly":                                   true,
+		"holdfast backup create nightly":                            true,
+		"holdfast backup nightly":                                   false,
 		"x=$(holdfast token create --nonsense)":                     false,
 		"sudo holdfast status \\\n  -x":                             false,
 		"holdfast ca nonsense":                                      false,

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/cli/consulcmd"
@@ -46,7 +48,9 @@ func Main(builtFrom string) int {
 	setPrivateUmask()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	root := newRoot(revision)
-	restrictAbbreviations(root)
-	return cmdutil.Execute(ctx, root, os.Stderr)
+
+	// Importing etcdctl enables prefix matching for the whole process. A typo must not select a
+	// command such as "standby promote".
+	cobra.EnablePrefixMatching = false
+	return cmdutil.Execute(ctx, newRoot(revision), os.Stderr)
 }

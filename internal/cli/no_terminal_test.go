@@ -65,7 +65,7 @@ func TestEveryChangeRunsWithoutTerminal(t *testing.T) {
 	exempt := slices.Concat(readOnlyCommands, daemonCommands, compatibleCommands, separatelyTestedCommands)
 	for _, cmd := range allCommands(root) {
 		path := pathOf(cmd)
-		if isHidden(cmd) {
+		if cmd.Hidden {
 			continue
 		}
 		if cmd.Flags().Lookup("yes") != nil && !asking[cmd] {
@@ -77,10 +77,6 @@ func TestEveryChangeRunsWithoutTerminal(t *testing.T) {
 			t.Errorf("%s is not classified, want a line `changes %[1]s` in the script, or an exemption", path)
 		}
 	}
-}
-
-func isHidden(cmd *cobra.Command) bool {
-	return cmd.Hidden || cmd.HasParent() && isHidden(cmd.Parent())
 }
 
 // changes runs holdfast, and requires that it succeeds and changes something: changes WORD...

@@ -72,10 +72,6 @@ func TestCommandsPage(t *testing.T) {
 			}
 		}
 	}
-	b.WriteString("\n## Previous names\n\nThese spellings keep working, with the same flags and output.\n\n| Previous name | Current name |\n|---|---|\n")
-	for _, n := range previousNames() {
-		fmt.Fprintf(&b, "| `%s` | `%s` |\n", n.previous, n.current)
-	}
 	checkPage(t, "commands.md", "Commands", b.String())
 }
 

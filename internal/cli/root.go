@@ -61,7 +61,6 @@ certificate authorities (CAs) and encryption at rest, in one binary.`
 	setHelp(root, groups)
 	addSuggestions(root)
 	addCompletions(root)
-	addPreviousNames(root)
 	return root
 }
 
@@ -104,7 +103,6 @@ func addSuggestions(root *cobra.Command) {
 	cmdutil.Suggest(root, "login whoami", "context list", "access list")
 	for _, s := range []struct{ parent, words, command string }{
 		{"audit", "list ls tail", "audit show"},
-		{"backup", "delete remove rm", "backup prune"},
 		{"context", "delete rm", "context remove"},
 		{"context", "show current", "context list"},
 		{"context", "switch set", "context use"},
@@ -115,4 +113,14 @@ func addSuggestions(root *cobra.Command) {
 		parent, _ := resolve(root, []string{s.parent})
 		cmdutil.Suggest(parent, s.words, s.command)
 	}
+}
+
+// resolve follows the subcommands that args begin with.
+func resolve(cmd *cobra.Command, args []string) (_ *cobra.Command, rest []string) {
+	for _, sub := range cmd.Commands() {
+		if len(args) > 0 && sub.Name() == args[0] {
+			return resolve(sub, args[1:])
+		}
+	}
+	return cmd, args
 }

@@ -105,8 +105,8 @@ func TestConnectionFlags(t *testing.T) {
 				continue
 			}
 			ownMeaning := slices.Contains([]string{
-				"ca accept --cert", "ca revoke --cert", "cert revoke --cert", "ca import --cert", "ca import --key",
-				"ca init --key", "ca create --key", "ca issue --key", "cert issue --key",
+				"ca accept --cert", "cert revoke --cert", "ca import --cert", "ca import --key",
+				"ca create --key", "cert issue --key",
 			}, pathOf(cmd)+" --"+short)
 			if err := f.Set(short, "file"); err != nil || (f.Lookup(name).Value.String() == "file") == ownMeaning {
 				t.Errorf("%s: --%s sets --%s to %q (%v)", cmd.CommandPath(), short, name, f.Lookup(name).Value, err)
@@ -114,7 +114,7 @@ func TestConnectionFlags(t *testing.T) {
 		}
 	}
 	// --key is the kind of the new key here, so the key of the client certificate is missing.
-	if _, err := runLine(t, "ca issue web --name a --cert a.pem --key a.key"); !strings.Contains(cmdutil.HintOf(err), "--client-key") {
+	if _, err := runLine(t, "cert issue web --name a --cert a.pem --key a.key"); !strings.Contains(cmdutil.HintOf(err), "--client-key") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -122,8 +122,6 @@ func TestConnectionFlags(t *testing.T) {
 // withoutJSON lists the commands that have no -o json, with the reason.
 var withoutJSON = map[string]string{
 	"server":          "runs until it is stopped",
-	"follow":          "runs until it is stopped",
-	"follow salvage":  "runs until it is stopped",
 	"standby run":     "runs until it is stopped",
 	"standby salvage": "runs until it is stopped",
 	"cert agent":      "runs until it is stopped",
@@ -167,22 +165,26 @@ func TestOutputFlag(t *testing.T) {
 
 func TestLifetimeFlags(t *testing.T) {
 	t.Parallel()
-	previous := map[string]string{"ttl": "valid-for", "cert-ttl": "life", "max-ttl": "max-life", "crl-ttl": "crl-life"}
-	alwaysTTL := []string{"token create", "ca grant", "bench lease grant", "bench lease keepalive", "bench lease revoke", "bench lease expire"}
 	for _, cmd := range allCommands(newRoot("")) {
-		flags := cmd.Flags()
-		flags.VisitAll(func(f *pflag.Flag) {
-			if !f.Hidden && (strings.Contains(f.Name, "life") || strings.Contains(f.Name, "valid")) {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if strings.Contains(f.Name, "life") || strings.Contains(f.Name, "valid") {
 				t.Errorf("%s --%s: the name of a lifetime ends in ttl", cmd.CommandPath(), f.Name)
 			}
-			old := previous[f.Name]
-			if old == "" || f.Name == "ttl" && slices.Contains(alwaysTTL, pathOf(cmd)) {
-				return
-			}
-			if err := flags.Set(old, "7d"); err != nil || !f.Changed || f.Value.String() != "7d" {
-				t.Errorf("%s: --%s does not set --%s (%v)", cmd.CommandPath(), old, f.Name, err)
-			}
 		})
+	}
+}
+
+// TestCommandsHaveOneName also checks that no command takes both arguments and subcommands, where a
+// mistyped subcommand would become an argument.
+func TestCommandsHaveOneName(t *testing.T) {
+	t.Parallel()
+	for _, cmd := range allCommands(newRoot("")) {
+		if len(cmd.Aliases) > 0 {
+			t.Errorf("%s has the aliases %q", cmd.CommandPath(), cmd.Aliases)
+		}
+		if cmd.HasSubCommands() && cmd.Args != nil && cmd.ValidateArgs([]string{"word"}) == nil {
+			t.Errorf("%s has subcommands and takes an argument", cmd.CommandPath())
+		}
 	}
 }
 
@@ -208,7 +210,9 @@ func TestSuggestions(t *testing.T) {
 		"member add":           "holdfast token create?",
 		"standby take-over":    "holdfast standby promote?",
 		"status --nonsense":    "unknown flag",
-		"backup get --nonsen":  "unknown flag",
+		"backup get --nonsen":  "holdfast backup list?",
+		"ca init web":          "mean holdfast ca create?",
+		"nonsense --name a":    `unknown command "nonsense"`,
 	} {
 		if _, err := runLine(t, line); !errors.Is(err, cmdutil.ErrUsage) || !strings.Contains(err.Error(), want) {
 			t.Errorf("holdfast %s: %v, want %q", line, err, want)

@@ -93,7 +93,6 @@ func newAdd() *cobra.Command {
 	f.StringVar(&a.dir, "out", "", "`directory` for the credentials (default: NAME; with --update, no credentials are written)")
 	cmdutil.DurationVar(f, &a.ttl, "ttl", 0, "lifetime of the certificate, up to 397d; a certificate with less than 30d cannot be renewed (default: 397d, or 30d for the roles admin and standby)")
 	f.Lookup("ttl").DefValue = ""
-	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.BoolVar(&a.request.Update, "update", false, "replace the permissions of an existing subject")
 	f.BoolVar(&a.request.Adopt, "adopt", false, "also give the permissions to existing credentials that have the name")
 	f.BoolVar(&a.noPassword, "no-password", false, "under \"holdfast etcd\", create a user without a password, for a client certificate whose common name is NAME")

@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/backuptypes"
@@ -20,20 +19,33 @@ import (
 
 // NewBackup returns the command `holdfast backup`.
 func NewBackup() *cobra.Command {
-	// The group also creates a backup, as in earlier releases, but its help does not say so.
-	cmd := newBackupCreate()
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
-	cmd.Use, cmd.DisableFlagsInUseLine = "backup create TO", true
-	cmd.Short = "Back up the cluster, once or on a schedule"
-	cmd.Long = `Back up the cluster, once or on a schedule. To create a new cluster from a
-backup and the backup recovery code, use "holdfast restore".`
-	cmd.Example = `  holdfast backup recovery create
+	cmd := &cobra.Command{
+		Use: "backup", Short: "Back up the cluster, once or on a schedule", DisableFlagsInUseLine: true,
+		Long: `Back up the cluster, once or on a schedule. To create a new cluster from a
+backup and the backup recovery code, use "holdfast restore".`,
+		Example: `  holdfast backup recovery create
   holdfast backup create /mnt/backups/
-  holdfast backup schedule s3://backups/production`
+  holdfast backup schedule s3://backups/production`,
+
+		// The missing command matters more than the flags that it would have accepted.
+		FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true},
+		RunE:               refuseBackupWithoutCommand,
+	}
 	cmd.AddCommand(newBackupCreate(), newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
-	cmdutil.Suggest(cmd, "restore", "restore FROM")
-	cmdutil.Suggest(cmd, "save take now run", "backup create TO")
+	for _, guess := range backupGuesses {
+		cmdutil.Suggest(cmd, guess.words, strings.TrimPrefix(guess.command, "holdfast "))
+	}
 	return cmd
+}
+
+// refuseBackupWithoutCommand fails even without arguments, where other groups print their help. A
+// scheduled job would take the exit code 0 for a backup.
+func refuseBackupWithoutCommand(cmd *cobra.Command, args []string) error {
+	err := cmdutil.UnknownCommand(cmd, args)
+	if err == nil {
+		err = cmdutil.UsageError(errors.New(`"holdfast backup" requires a command`))
+	}
+	return cmdutil.WithHint(err, "to take a backup, run: holdfast backup create TO")
 }
 
 func newBackupCreate() *cobra.Command {
@@ -42,8 +54,7 @@ func newBackupCreate() *cobra.Command {
 	var local bool
 	var output string
 	cmd := &cobra.Command{
-		Use: "create TO", Short: "Write a full backup to a new file",
-		Args: func(cmd *cobra.Command, args []string) error { return cobra.ExactArgs(1)(cmd, operands(cmd, args)) },
+		Use: "create TO", Short: "Write a full backup to a new file", Args: cobra.ExactArgs(1),
 		Long: `Write a full backup of the cluster to a new file. The backup contains keys with
 their revisions and leases, users, Consul KV entries, services, CAs, revocations
 and KMS keys. The cluster continues to serve requests during the backup.
@@ -63,7 +74,6 @@ For point-in-time recovery, use "holdfast backup schedule".`,
   # For Consul agents, specify the HTTP address of a server.
   holdfast backup create consul.backup --endpoints http://127.0.0.1:8500`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			args = operands(cmd, args)
 			if err := checkBackupDestination(cmd, args[0]); err != nil {
 				return err
 			}
@@ -106,17 +116,6 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 	f.BoolVar(&local, "local", false, "back up the local state of a single member without requiring quorum; recent writes may be missing")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
-}
-
-// operands keeps a command of earlier releases working: `holdfast backup create` writes into the
-// directory "create" if it exists.
-func operands(cmd *cobra.Command, args []string) []string {
-	if len(args) == 0 && cmd.Name() == "create" {
-		if info, err := os.Stat("create"); err == nil && info.IsDir() {
-			return []string{"create"}
-		}
-	}
-	return args
 }
 
 func printWritten(cmd *cobra.Command, f *writtenBackup, output string) error {

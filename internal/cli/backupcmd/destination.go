@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -72,9 +71,8 @@ func isDirectory(cmd *cobra.Command, path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// checkBackupDestination checks the argument of `holdfast backup`. Only arguments that resemble
-// subcommands are rejected. Other arguments are accepted as file names, so that existing backup
-// scripts continue to work.
+// checkBackupDestination checks the argument of `holdfast backup create`. It rejects a word that
+// was probably meant as a command, such as "now", and accepts any other word as a file name.
 func checkBackupDestination(cmd *cobra.Command, arg string) error {
 	if err := checkDestination(arg); err != nil {
 		return err
@@ -84,14 +82,6 @@ func checkBackupDestination(cmd *cobra.Command, arg string) error {
 	}
 	if meant := backupGuesses.find(arg); meant != "" {
 		return guessError(cmd, arg, "`"+meant+"`")
-	}
-	// Avoid false matches: "first" and "host" are two edits from "list", and "st" is a prefix of
-	// "status".
-	names := slices.DeleteFunc(cmdutil.SimilarCommands(cmd, arg), func(name string) bool {
-		return !strings.EqualFold(name[:1], arg[:1]) || name == "create" // earlier releases accept "crate"
-	})
-	if len(names) > 0 && len(arg) > 2 && !strings.ContainsFunc(arg, unicode.IsDigit) {
-		return guessError(cmd, arg, strings.Join(names, " or "))
 	}
 	return nil
 }

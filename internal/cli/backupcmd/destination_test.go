@@ -15,15 +15,15 @@ func TestGuessedWordIsNoPath(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"backup show":                     "holdfast backup list",
-		"backup now":                      "write ./now",
+		"backup create now":               "write ./now",
 		"backup lsit":                     "did you mean list?",
 		"backup list s3:/b":               "did you mean s3://b?",
 		"backup prune S3://b --cluster 1": "did you mean s3://b?",
 		"backup verify gs://b":            "storage.googleapis.com",
 		"backup verfy":                    "did you mean verify?",
 		"backup Status":                   "did you mean status?",
-		"backup s3:/b/p":                  "did you mean s3://b/p?",
-		"backup user@host:path":           "another host",
+		"backup create s3:/b/p":           "did you mean s3://b/p?",
+		"backup create user@host:path":    "another host",
 		"backup schedule off":             "holdfast backup schedule none",
 		"backup schedule status":          "holdfast backup status",
 		"backup schedule daily":           "--every",
@@ -31,7 +31,7 @@ func TestGuessedWordIsNoPath(t *testing.T) {
 		"backup schedule s3:b":            "did you mean s3://b?",
 		"backup schedule":                 "holdfast backup status",
 		"backup schedule none --keep 1d":  "cannot be combined with other settings",
-		"backup - -o json":                "written to standard output",
+		"backup create - -o json":         "written to standard output",
 	} {
 		root := cmdutil.NewRoot(NewBackup())
 		root.SetArgs(strings.Fields(line))

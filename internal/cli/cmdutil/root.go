@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -29,7 +30,12 @@ func Execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status
 	stdout := NewCheckedOutput(root.OutOrStdout())
 	root.SetOut(stdout)
 	defer func() { status = stdout.Exit(status, stderr) }()
+
 	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		err = unknownSubcommand(cmd) // With --help, cobra prints the parent's help and succeeds.
+	}
+
 	var code ExitCode
 	switch {
 	case err == nil:
@@ -50,13 +56,23 @@ func Execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status
 // flagError converts a flag parsing error into a usage error. If a subcommand was mistyped, all of
 // its flags are unknown, so flagError reports the unknown command instead.
 func flagError(cmd *cobra.Command, err error) error {
-	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
-		refused := cmd.ValidateArgs(args[:1]) != nil
-		if isMistypedCommand(cmd, args[0]) || refused && len(suggestions(cmd, args[0])) > 0 {
-			return UnknownCommand(cmd, args)
-		}
+	if unknown := unknownSubcommand(cmd); unknown != nil {
+		return unknown
 	}
 	return UsageError(err)
+}
+
+// unknownSubcommand returns an error if cmd has subcommands, and its first argument names none of
+// them. No command takes both subcommands and arguments.
+func unknownSubcommand(cmd *cobra.Command) error {
+	args := cmd.Flags().Args()
+	if !cmd.HasSubCommands() || len(args) == 0 {
+		return nil
+	}
+	if slices.ContainsFunc(cmd.Commands(), func(sub *cobra.Command) bool { return sub.Name() == args[0] }) {
+		return nil // cobra does not look for the subcommand in `holdfast --help status`.
+	}
+	return UnknownCommand(cmd, args)
 }
 
 // strictArgs makes c and its subcommands report an unknown command or a wrong number of arguments
@@ -68,11 +84,7 @@ func strictArgs(c *cobra.Command) {
 			if inner(cmd, args) == nil {
 				return nil
 			}
-			// Some commands, such as `holdfast backup`, take arguments and also have
-			// subcommands. The first argument of these commands is treated as a typo only if it
-			// resembles a subcommand.
-			takesArgs := len(args) > 0 && inner(cmd, args[:1]) == nil
-			if cmd.HasSubCommands() && len(args) > 0 && (!takesArgs || isMistypedCommand(cmd, args[0])) {
+			if cmd.HasSubCommands() && len(args) > 0 {
 				return UnknownCommand(cmd, args)
 			}
 			return UsageError(fmt.Errorf("wrong number of arguments (%d): %s", len(args), strings.TrimSuffix(cmd.UseLine(), " [flags]")))

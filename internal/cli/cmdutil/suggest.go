@@ -31,11 +31,6 @@ func Suggest(cmd *cobra.Command, words string, commands ...string) {
 	}
 }
 
-// isMistypedCommand reports whether word resembles a subcommand of cmd or has a suggestion.
-func isMistypedCommand(cmd *cobra.Command, word string) bool {
-	return len(SimilarCommands(cmd, word)) > 0 || cmd.Annotations[suggestAnnotation+word] != ""
-}
-
 // maxSuggestions limits the suggestions for a common word, such as "list", to about one line.
 const maxSuggestions = 4
 
@@ -49,7 +44,7 @@ func suggestions(cmd *cobra.Command, word string) []string {
 	for _, sub := range cmd.Commands() {
 		found = append(found, commandsNamed(sub, word)...)
 	}
-	if found = append(found, SimilarCommands(cmd, word)...); len(found) == 0 && cmd.HasParent() {
+	if found = append(found, similarCommands(cmd, word)...); len(found) == 0 && cmd.HasParent() {
 		if known := cmd.Root().Annotations[suggestAnnotation+word]; known != "" {
 			return []string{known}
 		}
@@ -72,8 +67,8 @@ func commandsNamed(cmd *cobra.Command, name string) (paths []string) {
 	return paths
 }
 
-// SimilarCommands returns the subcommands whose names resemble word.
-func SimilarCommands(cmd *cobra.Command, word string) []string {
+// similarCommands returns the subcommands whose names resemble word.
+func similarCommands(cmd *cobra.Command, word string) []string {
 	cmd.SuggestionsMinimumDistance = 2
 	return cmd.SuggestionsFor(word)
 }

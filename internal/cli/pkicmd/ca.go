@@ -50,7 +50,8 @@ the store, and the "admin" CA issues certificates for administrators.`,
 	cmdutil.Suggest(cmd, "delete remove rm stop", "ca disable")
 	cmdutil.Suggest(cmd, "enable resume", "ca disable CA --undo")
 	cmdutil.Suggest(cmd, "rotate", "rotate ca")
-	cmdutil.Suggest(cmd, "new add", "ca create")
+	cmdutil.Suggest(cmd, "new add init", "ca create")
+	cmdutil.Suggest(cmd, "revoke", "cert revoke", "ca revoke-grant")
 	cmdutil.Suggest(cmd, "get info status describe", "ca show")
 	return cmd
 }
@@ -152,10 +153,10 @@ func newCAInit() *cobra.Command {
 				return err
 			}
 			b.Policy = policy
-			if b.Life, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "ttl"), life); err != nil {
+			if b.Life, err = parseTTL("--ttl", life); err != nil {
 				return err
 			}
-			if b.CRLLife, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), crlLife); err != nil {
+			if b.CRLLife, err = parseTTL("--crl-ttl", crlLife); err != nil {
 				return err
 			}
 			if pkiURL != "" {
@@ -199,13 +200,11 @@ func newCAInit() *cobra.Command {
 	f.StringVar(&b.Subject, "subject", "", "subject of the CA, such as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: the name of the CA as the common name)")
 	f.StringVar(&b.Key, "key", "p256", "key type of the CA: "+strings.Join(certs.KeyKinds(), ", "))
 	f.StringVar(&life, "ttl", "", "lifetime of the CA certificate, such as 3650d (default: 15 years; an internal CA expires with the services root)")
-	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringArrayVar(&b.CRLURLs, "crl-url", nil, "CRL URL to include in issued certificates (repeatable)")
 	f.StringArrayVar(&b.IssuerURLs, "issuer-url", nil, "URL of the CA certificate (DER) to include in issued certificates (repeatable)")
 	f.StringArrayVar(&b.OCSPURLs, "ocsp-url", nil, "OCSP responder URL to include in issued certificates (repeatable)")
 	f.StringVar(&pkiURL, "pki-url", "", "base URL (http://HOST:PORT) of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
 	f.StringVar(&crlLife, "crl-ttl", "", "validity period of CRLs; a CRL is reissued halfway through this period (default: 7d)")
-	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
 	f.StringSliceVar(&b.Names.Permitted, "permit", nil, "name constraint that permits only these dns:, ip:, email: or uri: names (repeatable)")
 	f.StringSliceVar(&b.Names.Excluded, "exclude", nil, "name constraint that excludes these names (repeatable)")
 	f.StringVar(&csrOut, "csr-out", "", "with --mode external, write the CSR to this new file instead of printing it")

@@ -97,7 +97,7 @@ func newCAGrant() *cobra.Command {
 			if b.Life, err = parseTTL("--ttl", life); err != nil {
 				return err
 			}
-			if b.Limits.MaxLife, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "max-ttl"), maxLife); err != nil {
+			if b.Limits.MaxLife, err = parseTTL("--max-ttl", maxLife); err != nil {
 				return err
 			}
 			if b.OIDC, err = oidc.read(); err != nil {
@@ -135,7 +135,6 @@ func newCAGrant() *cobra.Command {
 	f.StringSliceVar(&b.Limits.Names, "name", nil, "common names to allow besides the hosts; * is a wildcard (default: the value of --to)")
 	f.StringVar(&b.Limits.Subject, "subject", "", "subject fields to set in all issued certificates, excluding the common name, such as /O=Example/OU=ci")
 	f.StringVar(&maxLife, "max-ttl", "", "maximum lifetime of a certificate (default: from the policy)")
-	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
 	f.StringVar(&life, "ttl", "30d", "lifetime of the grant, at most 3650d")
 	f.IntVar(&b.Uses, "uses", 0, "maximum number of certificates to issue (default: unlimited)")
 	oidc.flags(cmd)

@@ -99,7 +99,6 @@ removed.`,
 	f.StringArrayVar(&c.urls.OCSPURLs, "ocsp-url", nil, "OCSP responder URL to include in new certificates (repeatable; default: unchanged)")
 	f.StringVar(&c.pkiURL, "pki-url", "", "base URL (http://HOST:PORT) of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
 	f.StringVar(&c.crlLife, "crl-ttl", "", "validity period of CRLs (default: the imported value, or 7d if not set)")
-	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
 	c.keys.AddFlags(cmd)
 	c.policy.flags(cmd)
 	c.flags(cmd)
@@ -189,7 +188,7 @@ func (c *caImport) override(cmd *cobra.Command, name string, p *pkitypes.Portabl
 		}
 	}
 	if c.crlLife != "" {
-		p.CRLLife, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), c.crlLife)
+		p.CRLLife, err = parseTTL("--crl-ttl", c.crlLife)
 	}
 	return err
 }

@@ -58,7 +58,6 @@ func (o *issueFlags) flags(cmd *cobra.Command) {
 	f.StringVar(&o.subject, "subject", "", "subject of the certificate, such as /O=Example/CN=name")
 	f.StringSliceVar(&o.hosts, "host", nil, "host names, IP addresses and SPIFFE IDs, comma-separated or repeated")
 	f.StringVar(&o.life, "ttl", "", "lifetime of the certificate, such as 90d (default: from the policy); certificates with a lifetime shorter than the default cannot be renewed")
-	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringVar(&o.token, "token-file", "", "file containing a request token from \"holdfast ca grant\", or - for standard input; used instead of the client context and certificate")
 	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file containing an OIDC token, such as a Kubernetes service account token, or - for standard input; requires --origin")
 	f.StringVar(&o.origin, "origin", "", "file containing the cluster's connection settings, as printed by \"holdfast ca grant\"; requires --oidc-token-file, or --token-file if the cluster has moved")
@@ -195,7 +194,7 @@ func (o *issueFlags) request(cmd *cobra.Command, authority string, key crypto.Si
 
 // sign submits a CSR to the CA.
 func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b admintypes.SignBody) (*admintypes.SignAnswer, error) {
-	life, err := parseTTL(cmdutil.TypedFlag(cmd.Flags(), "ttl"), o.life)
+	life, err := parseTTL("--ttl", o.life)
 	if err != nil {
 		return nil, err
 	}

@@ -62,9 +62,7 @@ func (p *policyFlags) valueFlags(cmd *cobra.Command) {
 	f.IntVar(&p.minRSABits, "min-rsa-bits", 0, "minimum size of RSA keys, at least 2048")
 	f.StringVar(&p.minHash, "min-hash", "", "weakest allowed signature hash: sha256, sha384 or sha512")
 	f.StringVar(&p.certTTL, "cert-ttl", "", "default lifetime of a certificate, such as 90d")
-	cmdutil.AddFlagAlias(f, "life", "cert-ttl")
 	f.StringVar(&p.maxTTL, "max-ttl", "", "maximum lifetime of a certificate")
-	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
 	f.StringVar(&p.grace, "renew-grace", "", "grace period during which an expired certificate can be renewed; 0 disables the grace period (default: 400d)")
 	f.StringSliceVar(&p.profiles, "profiles", nil, "allowed profiles (replaces the list): "+strings.Join(certs.FormNames(), ", "))
 }
@@ -125,7 +123,7 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Pol
 			continue
 		}
 		var err error
-		if *to, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), flag), cmd.Flags().Lookup(flag).Value.String()); err != nil {
+		if *to, err = parseTTL("--"+flag, cmd.Flags().Lookup(flag).Value.String()); err != nil {
 			return nil, err
 		}
 	}

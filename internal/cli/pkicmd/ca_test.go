@@ -47,8 +47,8 @@ func TestPolicyFlags(t *testing.T) {
 		"--allow-key p256,rsa":           func(p *certs.Policy) { p.Keys = []string{"p256", "rsa"} },
 		"--min-rsa-bits 3072":            func(p *certs.Policy) { p.MinRSABits = 3072 },
 		"--min-hash sha512":              func(p *certs.Policy) { p.MinHash = "sha512" },
-		"--cert-ttl 2d":                      func(p *certs.Policy) { p.Life = certs.Duration(48 * 3600e9) },
-		"--max-ttl 2d":                  func(p *certs.Policy) { p.Life, p.MaxLife = certs.Duration(48*3600e9), certs.Duration(48*3600e9) },
+		"--cert-ttl 2d":                  func(p *certs.Policy) { p.Life = certs.Duration(48 * 3600e9) },
+		"--max-ttl 2d":                   func(p *certs.Policy) { p.Life, p.MaxLife = certs.Duration(48*3600e9), certs.Duration(48*3600e9) },
 		"--profiles client":              func(p *certs.Policy) { p.Profiles = []string{"client"} },
 	} {
 		var flags policyFlags

@@ -24,7 +24,7 @@ import (
 // NewCredential returns the command `holdfast credential`.
 func NewCredential() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke certificates, tokens and other credentials",
+		Use: "credential", Short: "List and revoke certificates, tokens and other credentials",
 		Long: `List and revoke credentials: certificates, join tokens, grants, cfssl keys, ACME
 accounts and their keys, KMS identities, and the export targets through which
 data leaves the cluster, such as backup recipients and standbys.`,

@@ -99,6 +99,6 @@ recovery code unlocks the keyring if the KEK is lost.`,
   holdfast rotate data-keys --all-members
   holdfast seal recovery create > code`,
 	}
-	cmd.AddCommand(newSealStatus(), newSealRotate(), newSealSlots(), newSealVerify(), newSealRecovery(), newEncryption(), newReencrypt())
+	cmd.AddCommand(newSealStatus(), newSealSlots(), newSealVerify(), newSealRecovery(), newEncryption(), newReencrypt())
 	return cmd
 }

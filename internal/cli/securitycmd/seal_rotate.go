@@ -87,19 +87,6 @@ restart of holdfast.service. If it is interrupted, run it again.
 	})
 }
 
-// newSealRotate returns the previous form of both rotations, whose flags select the keys.
-func newSealRotate() *cobra.Command {
-	r := new(sealRotation)
-	cmd := r.defineKEK(&cobra.Command{
-		Use: "rotate", Hidden: true,
-		Long: `This is the previous name of "holdfast rotate data-keys". With --kek, --to or
---new-key, it is the previous name of "holdfast rotate kek".`,
-		Example: "  holdfast rotate data-keys\n  holdfast rotate kek",
-	})
-	cmd.Flags().BoolVar(&r.kek, "kek", false, "replace the key encryption key (KEK), and then the data keys")
-	return cmd
-}
-
 // define adds the action and the flags of every rotation to cmd.
 func (r *sealRotation) define(cmd *cobra.Command) *cobra.Command {
 	r.changes = true
@@ -182,7 +169,6 @@ func (r *sealRotation) run(cmd *cobra.Command) error {
 
 // prepare checks the flags and builds the request, except for its key.
 func (r *sealRotation) prepare(cmd *cobra.Command) (err error) {
-	r.kek = r.kek || r.to != "" || r.newKey != ""
 	problem := ""
 	switch {
 	case r.to != "" && r.newKey != "":
@@ -193,8 +179,6 @@ func (r *sealRotation) prepare(cmd *cobra.Command) (err error) {
 		problem = "--new-key - cannot be combined with --service"
 	case r.patch && r.newKey != cmdutil.Stdout && r.out != cmdutil.Stdout:
 		problem = "--patch requires --new-key - or --out -"
-	case len(r.recoveryFiles) > 0 && !r.kek:
-		problem = "--recovery-file requires --kek, --to or --new-key"
 	case r.service && (r.all || r.member != "" || r.offline != offlineFlags{}):
 		problem = "--service acts on this host's service: omit --member, --all-members, --data-dir, --seal-kek and --made-by"
 	case r.offline.dataDir == "" && r.offline.kek != "":

@@ -63,7 +63,9 @@ func TestS3BackupsCanBeRestored(t *testing.T) {
 	for want, try := range map[string]func() (string, error){
 		"S3 rejected the credentials":  func() (string, error) { return run(as("someone", "wrong"), "backup", "create", place) },
 		"no S3 credentials were found": func() (string, error) { return run(nil, "backup", "create", place) },
-		"the S3 bucket does not exist": func() (string, error) { return run(good, "backup", "create", strings.Replace(place, "backups", "nothing", 1)) },
+		"the S3 bucket does not exist": func() (string, error) {
+			return run(good, "backup", "create", strings.Replace(place, "backups", "nothing", 1))
+		},
 		"S3 rejected the credentials ": func() (string, error) {
 			out, err := run(as("someone", "wrong"), "backup", "schedule", place)
 			return out + " ", err
