@@ -1,28 +1,32 @@
 package memlimit
 
 import (
+	"io/fs"
+	"math"
 	"testing"
-	"testing/fstest"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-func TestCgroupLimit(t *testing.T) {
-	const groups, v1, v2 = "proc/self/cgroup", "sys/fs/cgroup/memory/", "sys/fs/cgroup/"
+func TestLowestLimitApplies(t *testing.T) {
+	t.Parallel()
+	const unset = math.MaxInt64
 	for name, c := range map[string]struct {
-		files map[string]string
-		want  int64
+		runtime int64
+		cgroup  uint64
+		err     error
+		want    int64
 	}{
-		"no cgroups":         {nil, none},
-		"no limit":           {map[string]string{groups: "0::/a\n", v2 + "a/memory.max": "max\n"}, none},
-		"no limit in v1":     {map[string]string{groups: "4:memory:/\n", v1 + "memory.limit_in_bytes": "9223372036854771712\n"}, none},
-		"a parent's limit":   {map[string]string{groups: "0::/a/b\n", v2 + "a/b/memory.max": "9\n", v2 + "a/memory.max": "7\n"}, 7},
-		"a container in v1":  {map[string]string{groups: "5:cpu:/x\n4:memory:/docker/1\n", v1 + "memory.limit_in_bytes": "5\n"}, 5},
-		"another controller": {map[string]string{groups: "5:cpu:/x\n", v2 + "x/memory.max": "3\n"}, none},
+		"no cgroups":             {unset, 0, memlimit.ErrNoCgroup, 0},
+		"no limit":               {unset, 0, memlimit.ErrNoLimit, 0},
+		"a limit beyond int64":   {unset, math.MaxUint64, nil, 0},
+		"an unreadable limit":    {9, 0, fs.ErrPermission, 9},
+		"only the cgroup's":      {unset, 7, nil, 7},
+		"the cgroup's is lower":  {9, 7, nil, 7},
+		"the runtime's is lower": {5, 7, nil, 5},
 	} {
-		root := fstest.MapFS{}
-		for file, text := range c.files {
-			root[file] = &fstest.MapFile{Data: []byte(text)}
-		}
-		if got := cgroupLimit(root); got != c.want {
+		cgroup := func() (uint64, error) { return c.cgroup, c.err }
+		if got := lowest(c.runtime, cgroup); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}

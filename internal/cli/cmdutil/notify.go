@@ -1,20 +1,8 @@
 package cmdutil
 
-import (
-	"net"
-	"os"
-)
+import "github.com/coreos/go-systemd/v22/daemon"
 
 // NotifySystemd reports the state of this process to the service manager, if there is one.
 func NotifySystemd(state string) {
-	socket := os.Getenv("NOTIFY_SOCKET")
-	if socket == "" {
-		return
-	}
-	c, err := net.Dial("unixgram", socket)
-	if err != nil {
-		return // the notification is optional
-	}
-	defer c.Close()
-	_, _ = c.Write([]byte(state)) // the notification is optional
+	_, _ = daemon.SdNotify(false, state) // the notification is optional
 }

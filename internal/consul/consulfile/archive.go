@@ -256,43 +256,50 @@ func checkSums(sums map[string]hash.Hash, sumsFile []byte) error {
 
 // read decodes the state file.
 func (c *collector) read(from io.Reader) error {
-	r := &reader{r: bufio.NewReaderSize(from, 64<<10), left: maxRecord}
-	head, err := r.value(0, true)
+	r := newReader(from)
+	head, err := r.value()
 	if _, ok := head.(map[string]any); err != nil || !ok {
 		return errors.Join(errors.New("missing header"), err)
 	}
+
 	for {
-		table, err := r.r.ReadByte()
+		table, err := r.ReadByte()
 		if err == io.EOF {
 			return nil
 		}
-		if err != nil {
-			return err
+		if err == nil {
+			err = c.readRecord(r, table)
 		}
-		ours := table == tableRegister || table == tableKV || table == tableSessions || isACLTable(table)
-		if r.left = maxRecord; !ours {
-			r.left = math.MaxInt64
-		}
-		v, err := r.value(0, ours)
 		if err == io.EOF {
-			err = io.ErrUnexpectedEOF
+			return io.ErrUnexpectedEOF
 		}
 		if err != nil {
 			return err
-		}
-		if !ours {
-			if name := unsupportedTables[table]; name != "" {
-				c.skip(name)
-			}
-			continue
-		}
-		bad := false
-		of, ok := v.(map[string]any)
-		if err := c.record(table, fields{of, &bad}); err != nil {
-			return err
-		}
-		if bad || !ok {
-			return fmt.Errorf("malformed record in table %d", table)
 		}
 	}
+}
+
+// readRecord converts the next record, or skips it if its table is not supported.
+func (c *collector) readRecord(r *reader, table byte) error {
+	if table != tableRegister && table != tableKV && table != tableSessions && !isACLTable(table) {
+		if name := unsupportedTables[table]; name != "" {
+			c.skip(name)
+		}
+		return r.copyValue(io.Discard, math.MaxInt64)
+	}
+
+	v, err := r.value()
+	if err != nil {
+		return err
+	}
+
+	bad := false
+	of, ok := v.(map[string]any)
+	if err := c.record(table, fields{of, &bad}); err != nil {
+		return err
+	}
+	if bad || !ok {
+		return fmt.Errorf("malformed record in table %d", table)
+	}
+	return nil
 }

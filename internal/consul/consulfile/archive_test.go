@@ -191,7 +191,7 @@ func packed(t testing.TB, files ...[2]string) []byte {
 func TestRefused(t *testing.T) {
 	head := string(appendUint(appendRaw(appendMap(nil, 1), "LastIndex"), 1))
 	about := [2]string{metaName, "{}"}
-	deep := head + "\x02" + strings.Repeat("\x91", 1000)
+	deep := head + "\x02" + strings.Repeat("\x91", 1000) + "\xc0"
 	for what, x := range map[string]struct {
 		data []byte
 		text string
@@ -206,7 +206,7 @@ func TestRefused(t *testing.T) {
 		"half a record":         {packed(t, about, [2]string{stateName, head + "\x02\x81\xa3Key"}), "unexpected EOF"},
 		"a number as a key":     {packed(t, about, [2]string{stateName, head + "\x02\x81\xa3Key\x01"}), "malformed record in table 2"},
 		"a list as a record":    {packed(t, about, [2]string{stateName, head + "\x02\x90"}), "malformed record in table 2"},
-		"a deep record":         {packed(t, about, [2]string{stateName, deep}), "too large"},
+		"a deep record":         {packed(t, about, [2]string{stateName, deep}), "depth exceeded"},
 		"a length from nowhere": {packed(t, about, [2]string{stateName, head + "\x02\xdb\xff\xff\xff\xff"}), "too large"},
 	} {
 		s, err := Read(bytes.NewReader(x.data), room)
@@ -216,6 +216,51 @@ func TestRefused(t *testing.T) {
 	}
 	if _, err := Read(bytes.NewReader(written(t, everything())), 50_000); fault.From(err).Kind != fault.Exhausted {
 		t.Errorf("above the limit: %v", err)
+	}
+}
+
+func TestHostileRecordsAreRefusedCheaply(t *testing.T) {
+	const head = "\x80\x02" // an empty header, and the table of KV entries
+	for what, record := range map[string]string{
+		"a string of 4 GiB":          "\xdb\xff\xff\xff\xff",
+		"a string of 16 MiB":         "\xdb\x01\x00\x00\x00",
+		"a time of 4 GiB":            "\xc9\xff\xff\xff\xff\xff",
+		"an array of 4 Gi elements":  "\xdd\xff\xff\xff\xff",
+		"nested maps without values": strings.Repeat("\xde\x20\x00\xa0", 30),
+		"a million small maps":       "\xdd\x00\x10\x00\x00" + strings.Repeat("\x80", 1<<20),
+		"a chain of extensions":      "\xdd\x00\x04\x00\x00" + strings.Repeat("\xc7\x00\x01", 1<<18),
+		"an unused type":             "\xc1",
+	} {
+		c := &collector{skipped: map[string]int{}, left: room}
+		from := strings.NewReader(head + record)
+		var err error
+		fuzztest.Bounded(t, 0, func() { err = c.read(from) })
+		if err == nil {
+			t.Errorf("%s was accepted, want an error", what)
+		}
+	}
+}
+
+func TestEveryTypeIsSkippedInUnknownFieldsAndTables(t *testing.T) {
+	t.Parallel()
+	x := func(n int) string { return strings.Repeat("x", n) }
+	for _, value := range []string{
+		"\x7f", "\xe0", "\x81\xa1k\x01", "\x92\x01\x02", "\xbf" + x(31), "\xc0", "\xc2", "\xc3",
+		"\xc4\x01x", "\xc5\x01\x00" + x(256), "\xc6\x00\x00\x00\x01x",
+		"\xc7\x01\x05x", "\xc8\x00\x01\x05x", "\xc9\x00\x00\x00\x01\x05x",
+		"\xca" + x(4), "\xcb" + x(8),
+		"\xcc" + x(1), "\xcd" + x(2), "\xce" + x(4), "\xcf" + x(8),
+		"\xd0" + x(1), "\xd1" + x(2), "\xd2" + x(4), "\xd3" + x(8),
+		"\xd4\x05" + x(1), "\xd5\x05" + x(2), "\xd6\xff" + x(4), "\xd7\x05" + x(8), "\xd8\x05" + x(16),
+		"\xd9\x01x", "\xda\x00\x01x", "\xdb\x00\x00\x00\x01x",
+		"\xdc\x00\x01\x01", "\xdd\x00\x00\x00\x01\x01", "\xde\x00\x01\xa1k\x01", "\xdf\x00\x00\x00\x01\xa1k\x01",
+	} {
+		records := "\x80" + "\x07" + value + "\x02\x82\xa3New" + value + "\xa3Key\xa1a" + "\x07" + value
+		c := &collector{skipped: map[string]int{}, left: room}
+		err := c.read(strings.NewReader(records))
+		if err != nil || len(c.ops) != 1 || c.ops[0].Pair.Key != "a" || c.skipped["prepared queries"] != 2 {
+			t.Errorf("%.8x: got %v, %v and skipped %v, want the entry a between two skipped records", value, c.ops, err, c.skipped)
+		}
 	}
 }
 

@@ -7,6 +7,9 @@ import (
 	"errors"
 	"io"
 	"math"
+	"reflect"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
 // Consul writes the old MessagePack format, in which strings and byte slices share the "raw" type.
@@ -77,150 +80,111 @@ var (
 	errHuge  = errors.New("record too large")
 )
 
-// reader decodes MessagePack values. left is the remaining memory budget for the current record.
+// reader reads MessagePack values from a stream.
 type reader struct {
-	r    *bufio.Reader
-	left int64
+	*bufio.Reader
+	encoded bytes.Buffer
+	decoder *codec.Decoder
 }
 
-// value reads one value: nil, bool, int64, uint64, float64, []byte, []any or map[string]any. If
-// keep is false, the value is skipped.
-func (r *reader) value(depth int, keep bool) (any, error) {
-	if depth > maxDepth {
-		return nil, errHuge
-	}
-	if r.left -= elementSize; keep && r.left < 0 {
-		return nil, errHuge
-	}
-	c, err := r.r.ReadByte()
-	if err != nil {
+func newReader(from io.Reader) *reader {
+	h := new(codec.MsgpackHandle)
+	h.MapType = reflect.TypeFor[map[string]any]()
+	h.MapValueReset = true // a repeated key replaces its value
+	h.MaxDepth = maxDepth
+	h.MaxInitLen = maxRecord // copyValue has verified every length
+	return &reader{Reader: bufio.NewReaderSize(from, 64<<10), decoder: codec.NewDecoderBytes(nil, h)}
+}
+
+// value decodes the next value. A string becomes a []byte, and a struct a map[string]any.
+func (r *reader) value() (v any, err error) {
+	r.encoded.Reset()
+	if err := r.copyValue(&r.encoded, maxRecord); err != nil {
 		return nil, err
 	}
+
+	r.decoder.ResetBytes(r.encoded.Bytes())
+	err = r.decoder.Decode(&v)
+	return v, err
+}
+
+// copyValue copies the next value to w, unless its decoded form would exceed the budget in bytes.
+// A limit on the input alone does not protect the decoder, which allocates by the declared lengths,
+// and needs dozens of bytes for an element of one byte.
+func (r *reader) copyValue(w io.Writer, budget int64) error {
+	for pending := int64(1); pending > 0; pending-- {
+		peeked, err := r.Peek(len(header{}))
+		if len(peeked) == 0 {
+			return err
+		}
+		var h header
+		copy(h[:], peeked) // if the header is cut short, so is the copy below
+
+		size, elements := h.extent()
+		if size == 0 {
+			return errValue
+		}
+		pending += elements
+		budget -= size + elements*elementSize
+		if budget < 0 {
+			return errHuge
+		}
+
+		if _, err := io.CopyN(w, r.Reader, size); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// header is the start of a value: its type, and the longest length that can follow it.
+type header [5]byte
+
+// extent returns the size of a value without its elements, and the number of those elements. The
+// size of an invalid value is 0.
+func (h header) extent() (size, elements int64) {
+	c := int64(h[0])
 	switch {
-	case c < 0x80:
-		return uint64(c), nil
-	case c < 0x90:
-		return r.mapping(uint64(c&15), depth, keep)
-	case c < 0xa0:
-		return r.list(uint64(c&15), depth, keep)
-	case c < 0xc0:
-		return r.raw(uint64(c&31), keep)
-	case c >= 0xe0:
-		return int64(int8(c)), nil
+	case c < 0x80 || c >= 0xe0: // fixint
+		return 1, 0
+	case c < 0x90: // fixmap
+		return 1, 2 * (c & 15)
+	case c < 0xa0: // fixarray
+		return 1, c & 15
+	case c < 0xc0: // fixstr
+		return 1 + c&31, 0
 	}
-	return r.long(c, depth, keep)
-}
 
-// long reads the rest of a value that is not in one of the compact "fix" formats.
-func (r *reader) long(c byte, depth int, keep bool) (any, error) {
+	length := func(width int64) int64 { return int64(binary.BigEndian.Uint32(h[1:]) >> (32 - 8*width)) }
 	switch c {
-	case 0xc0:
-		return nil, nil
-	case 0xc2, 0xc3:
-		return c == 0xc3, nil
-	case 0xca, 0xcb:
-		bits, err := r.number(4 << (c - 0xca))
-		if c == 0xca {
-			return float64(math.Float32frombits(uint32(bits))), err
+	case 0xc0, 0xc2, 0xc3: // nil, false, true
+		return 1, 0
+	case 0xc4, 0xc5, 0xc6: // bin
+		width := int64(1) << (c - 0xc4)
+		return 1 + width + length(width), 0
+	case 0xc7, 0xc8, 0xc9: // ext
+		width := int64(1) << (c - 0xc7)
+		if length(width) == 0 {
+			return 0, 0 // the decoder would recurse into the next value, regardless of MaxDepth
 		}
-		return math.Float64frombits(bits), err
-	case 0xcc, 0xcd, 0xce, 0xcf:
-		return r.number(1 << (c - 0xcc))
-	case 0xd0, 0xd1, 0xd2, 0xd3:
-		size := 1 << (c - 0xd0)
-		v, err := r.number(size)
-		shift := 64 - 8*size
-		return int64(v<<shift) >> shift, err
-	case 0xd4, 0xd5, 0xd6, 0xd7, 0xd8: // fixext: a type byte followed by the data
-		return r.raw(1+1<<(c-0xd4), keep)
+		return 2 + width + length(width), 0
+	case 0xca, 0xcb: // float
+		return 1 + 4<<(c-0xca), 0
+	case 0xcc, 0xcd, 0xce, 0xcf, 0xd0, 0xd1, 0xd2, 0xd3: // uint, int
+		return 1 + 1<<(c&3), 0
+	case 0xd4, 0xd5, 0xd6, 0xd7, 0xd8: // fixext
+		return 2 + 1<<(c-0xd4), 0
+	case 0xd9, 0xda, 0xdb: // str
+		width := int64(1) << (c - 0xd9)
+		return 1 + width + length(width), 0
+	case 0xdc, 0xdd: // array
+		width := int64(2) << (c - 0xdc)
+		return 1 + width, length(width)
+	case 0xde, 0xdf: // map
+		width := int64(2) << (c - 0xde)
+		return 1 + width, 2 * length(width)
 	}
-	// The remaining formats have a length prefix of 1, 2 or 4 bytes.
-	var size int
-	switch c {
-	case 0xc4, 0xc7, 0xd9:
-		size = 1
-	case 0xc5, 0xc8, 0xda, 0xdc, 0xde:
-		size = 2
-	case 0xc6, 0xc9, 0xdb, 0xdd, 0xdf:
-		size = 4
-	default:
-		return nil, errValue
-	}
-	n, err := r.number(size)
-	if err != nil {
-		return nil, err
-	}
-	switch c {
-	case 0xdc, 0xdd:
-		return r.list(n, depth, keep)
-	case 0xde, 0xdf:
-		return r.mapping(n, depth, keep)
-	case 0xc7, 0xc8, 0xc9:
-		n++ // the extension type byte
-	}
-	return r.raw(n, keep)
-}
-
-// number reads a big-endian number of up to 8 bytes.
-func (r *reader) number(size int) (uint64, error) {
-	var b [8]byte
-	_, err := io.ReadFull(r.r, b[8-size:])
-	return binary.BigEndian.Uint64(b[:]), err
-}
-
-func (r *reader) raw(n uint64, keep bool) (any, error) {
-	if !keep {
-		_, err := io.CopyN(io.Discard, r.r, int64(n))
-		return nil, err
-	}
-	if r.left -= int64(n); r.left < 0 {
-		return nil, errHuge
-	}
-	var b bytes.Buffer // grow with the data actually read, because the length is untrusted
-	if n < 64<<10 {
-		b.Grow(int(n))
-	}
-	if _, err := io.CopyN(&b, r.r, int64(n)); err != nil {
-		return nil, err
-	}
-	return b.Bytes(), nil
-}
-
-func (r *reader) list(n uint64, depth int, keep bool) (any, error) {
-	all := []any{}
-	for range n {
-		v, err := r.value(depth+1, keep)
-		if err != nil {
-			return nil, err
-		}
-		if keep {
-			all = append(all, v)
-		}
-	}
-	return all, nil
-}
-
-func (r *reader) mapping(n uint64, depth int, keep bool) (any, error) {
-	all := map[string]any{}
-	for range n {
-		k, err := r.value(depth+1, keep)
-		if err != nil {
-			return nil, err
-		}
-		v, err := r.value(depth+1, keep)
-		if err != nil {
-			return nil, err
-		}
-		if !keep {
-			continue
-		}
-		name, ok := k.([]byte)
-		if !ok {
-			return nil, errValue
-		}
-		all[string(name)] = v
-	}
-	return all, nil
+	return 0, 0
 }
 
 // fields holds the fields of a record or nested struct. A missing or null field yields the zero
