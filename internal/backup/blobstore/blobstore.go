@@ -110,7 +110,8 @@ func RemoveUnfinished(ctx context.Context, s Store, abandoned func(Object) bool)
 func IsURL(dest string) bool { return strings.Contains(dest, "://") }
 
 // At returns the store for a destination, which is a directory path or s3://BUCKET/PREFIX. getenv
-// is used to look up the standard AWS environment variables.
+// is used to look up the standard AWS environment variables. If they select a role, single sign-on
+// or a container's credentials, the AWS SDK reads the details from the environment of the process.
 func At(dest string, getenv func(string) string) (Store, error) {
 	if !IsURL(dest) {
 		return directory{path: dest, calls: &calls{}}, nil

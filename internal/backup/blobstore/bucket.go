@@ -73,7 +73,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	ownRegion := cmp.Or(getenv(regionName), getenv(defaultRegion), p.region)
+	ownRegion := cmp.Or(getenv(regionName), getenv(defaultRegion), p.Region)
 	region := cmp.Or(q.Get("region"), ownRegion)
 	endpoint := cmp.Or(endpointOf(q, getenv, p), "https://s3."+cmp.Or(region, "us-east-1")+".amazonaws.com")
 	at, err := url.Parse(endpoint)
@@ -81,7 +81,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 		return nil, badDestination("the endpoint %q must have the form https://HOST:PORT", endpoint)
 	}
 	region = cmp.Or(region, s3utils.GetRegionFromURL(*at), "us-east-1")
-	found, err := finder{getenv, cmp.Or(ownRegion, region)}.find(p)
+	found, err := findSource(getenv, p, cmp.Or(ownRegion, region))
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func badDestination(format string, args ...any) error {
 
 func newTransport(getenv func(string) string, p profile) (*http.Transport, error) {
 	t, err := minio.DefaultTransport(true)
-	trusted := authn.Outbound{CAFile: cmp.Or(getenv(caFile), p.caBundle)}
+	trusted := authn.Outbound{CAFile: cmp.Or(getenv(caFile), p.CustomCABundle)}
 	if text := getenv(caBundle); text != "" { // the schedule's CA bundle takes precedence over this host's
 		trusted = authn.Outbound{CAs: []byte(text)}
 	}

@@ -43,11 +43,6 @@ func trimmed(getenv func(string) string) func(string) string {
 	return func(name string) string { return strings.TrimRight(getenv(name), "\r\n") }
 }
 
-// keys holds the credentials of an S3 user.
-type keys struct{ id, secret, token string }
-
-func (k keys) complete() bool { return k.id != "" && k.secret != "" }
-
 func ignoresEndpoints(getenv func(string) string) bool {
 	return strings.EqualFold(getenv(amazonEndpoint), "true")
 }
@@ -57,7 +52,7 @@ func endpointOf(q url.Values, getenv func(string) string, p profile) string {
 	if ignoresEndpoints(getenv) {
 		return q.Get("endpoint")
 	}
-	return cmp.Or(q.Get("endpoint"), getenv(s3Endpoint), getenv(anyEndpoint), p.endpoint)
+	return cmp.Or(q.Get("endpoint"), getenv(s3Endpoint), getenv(anyEndpoint), p.endpoint("s3"))
 }
 
 // Settings are the S3 settings that a backup schedule stores, as environment variables.
@@ -74,30 +69,30 @@ func Credentials(getenv func(string) string) (settings Settings, temporary bool,
 		return nil, false, err
 	}
 
-	f := finder{getenv: getenv}
-	found, err := f.environmentKeys()
-	if found == nil && err == nil && p.role.arn == "" {
-		found, err = f.profileKeys(p)
-	}
-	var v credentials.Value
-	if name := getenv("AWS_PROFILE"); found != nil {
-		v, err = found.obtain(http.DefaultClient, time.Minute)
-	} else if err == nil && name != "" && !p.exists {
-		err = unknownProfile("AWS_PROFILE", name)
-	}
+	found, err := localSource(getenv, p)
 	if err != nil {
 		return nil, false, err
 	}
+	var v credentials.Value
+	if found != nil {
+		v, err = found.obtain(http.DefaultClient, time.Minute)
+		if err != nil {
+			return nil, false, err
+		}
+	}
 
-	temporary = !v.Expiration.IsZero() || found == nil && p.role.arn != ""
+	temporary = !v.Expiration.IsZero()
+	if found == nil {
+		temporary = p.issued()
+	}
 	if found == nil || !v.Expiration.IsZero() {
 		v, p = credentials.Value{}, profile{}
 	}
 	out := Settings{
 		keyID: v.AccessKeyID, secretKey: v.SecretAccessKey, sessionToken: v.SessionToken,
-		s3Endpoint: endpointOf(nil, getenv, p), regionName: cmp.Or(getenv(regionName), getenv(defaultRegion), p.region),
+		s3Endpoint: endpointOf(nil, getenv, p), regionName: cmp.Or(getenv(regionName), getenv(defaultRegion), p.Region),
 	}
-	if file := cmp.Or(getenv(caFile), p.caBundle); file != "" {
+	if file := cmp.Or(getenv(caFile), p.CustomCABundle); file != "" {
 		text, err := userfile.ReadFile(file, userfile.MaxConfig)
 		if err != nil {
 			return nil, false, fmt.Errorf("%s: %w", caFile, err)

@@ -1,13 +1,16 @@
 package blobstore
 
 import (
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"unicode/utf16"
 
 	"holdfast.dev/holdfast/internal/backup/blobstore/s3test"
 )
@@ -36,6 +39,9 @@ services = Local
 
 [profile keyless]
 region = ap-south-1
+
+[profile split]
+endpoint_url = https://overridden.example
 `
 
 const awsCredentials = `[work]
@@ -45,6 +51,10 @@ aws_secret_access_key = secret
 aws_access_key_id = id
 aws_secret_access_key = secret
 aws_session_token = token
+[split]
+aws_access_key_id = id
+aws_secret_access_key = secret
+endpoint_url = https://own.example
 `
 
 // awsHome returns a home directory with the two files of AWS.
@@ -63,7 +73,12 @@ func awsHome(t *testing.T, config, credentials string) string {
 func TestCredentials(t *testing.T) {
 	t.Parallel()
 	windows := func(text string) string { return "\ufeff" + strings.ReplaceAll(text, "\n", " \r\n") }
-	for _, home := range []string{awsHome(t, awsConfig, awsCredentials), awsHome(t, windows(awsConfig), windows(awsCredentials))} {
+	wide := func(text string) string {
+		b, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(windows(text))))
+		return string(b)
+	}
+	for _, encode := range []func(string) string{strings.Clone, windows, wide} {
+		home := awsHome(t, encode(awsConfig), encode(awsCredentials))
 		for name, c := range map[string]struct {
 			env  []string
 			want Settings // nil: an error
@@ -75,6 +90,10 @@ func TestCredentials(t *testing.T) {
 			"services section": {
 				[]string{"AWS_PROFILE", "nested"},
 				Settings{s3Endpoint: "https://s3.example"}, // its key has a session token
+			},
+			"endpoint in the credentials file": {
+				[]string{"AWS_PROFILE", "split"},
+				Settings{keyID: "id", secretKey: "secret", s3Endpoint: "https://own.example"},
 			},
 			"variables override the profile": {
 				[]string{"AWS_PROFILE", "nested", keyID, "a", secretKey, "b", defaultRegion, "r", anyEndpoint, "https://e"},
@@ -90,6 +109,7 @@ func TestCredentials(t *testing.T) {
 			"no keys":               {[]string{"AWS_PROFILE", "keyless", "AWS_SHARED_CREDENTIALS_FILE", filepath.Join(home, "none")}, Settings{}},
 			"unknown profile":       {env: []string{"AWS_PROFILE", "wrok"}},
 			"unknown services":      {env: []string{"AWS_PROFILE", "dangling", keyID, "a", secretKey, "b"}},
+			"unreadable file":       {env: []string{"AWS_CONFIG_FILE", home, keyID, "a", secretKey, "b"}},
 			"half a key":            {env: []string{"AWS_PROFILE", "work", keyID, "a"}},
 			"missing bundle":        {env: []string{keyID, "a", secretKey, "b", caFile, filepath.Join(home, "none")}},
 		} {
@@ -103,9 +123,9 @@ func TestCredentials(t *testing.T) {
 
 func TestMalformedProfileIsNotQuoted(t *testing.T) {
 	t.Parallel()
-	_, _, err := Credentials(env("HOME", awsHome(t, "", "[default]\naws_secret_access_key hunter2\n")))
-	if err == nil || !strings.Contains(err.Error(), "credentials: line 2") || strings.Contains(err.Error(), "hunter2") {
-		t.Errorf("got %v", err)
+	_, _, err := Credentials(env("HOME", awsHome(t, "", "[default]\naws_access_key_id = id\naws_secret_access_key hunter2\n")))
+	if got := fmt.Sprintf("%#v", err); !strings.Contains(got, "partial credentials") || strings.Contains(got, "hunter2") {
+		t.Errorf("got %s, want the cause without the secret", got)
 	}
 }
 

@@ -3,18 +3,11 @@ package blobstore
 import (
 	"bytes"
 	"crypto/x509"
-	"encoding/json"
 	"io"
 	"net/http"
-	"net/netip"
-	"net/url"
-	"reflect"
-	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -66,78 +59,71 @@ func FuzzCheckDestination(f *testing.F) {
 	})
 }
 
-// FuzzAWSFile checks that line ends do not matter.
+// FuzzAWSFile checks that no profile makes the SDK panic or loop.
 func FuzzAWSFile(f *testing.F) {
-	for _, text := range []string{awsConfig, awsCredentials, "[a", "[a]\nb\n", " x\ns3 =\n y: z"} {
+	const cycle = "[profile work]\nrole_arn = r\nsource_profile = b\n[profile b]\nrole_arn = r\nsource_profile = work"
+	for _, text := range []string{awsConfig, awsCredentials, cycle, "[a", "[a]\nb\n", " x\ns3 =\n y: z", strings.Repeat("# longer than a pipe's buffer\n", 5000)} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		fuzztest.Limit(t, len(text))
-		text = strings.ReplaceAll(text, "\r", "")
-		unix, err := parseAWSFile(text)
-		windows, windowsErr := parseAWSFile(strings.ReplaceAll(text, "\n", "\r\n"))
-		if (err == nil) != (windowsErr == nil) || !reflect.DeepEqual(unix, windows) {
-			t.Errorf("%v, %v; with CRLF %v, %v", unix, err, windows, windowsErr)
+		p, err := awsFiles{config: []byte(text), credentials: []byte(text)}.profile("work")
+		if err == nil && p.Profile != "work" {
+			t.Errorf("got the profile %q, want work", p.Profile)
+		}
+	})
+}
+
+// FuzzCredentialProcess checks that a command has a program, and that its output yields either a
+// whole key or an error.
+func FuzzCredentialProcess(f *testing.F) {
+	f.Add(`sh "a b" c\ d`, []byte(`{"Version":1,"AccessKeyId":"id","SecretAccessKey":"s"}`))
+	f.Add(`sh" "a`, []byte("null"))
+	f.Add(" ", []byte(`{"Expiration":1}`))
+	f.Fuzz(func(t *testing.T, command string, out []byte) {
+		fuzztest.Limit(t, len(command)+len(out))
+		if args, err := splitCommand(command); (err == nil) != (len(args) > 0) {
+			t.Errorf("%q: got %q and %v, want words or an error", command, args, err)
+		}
+		if v, err := decodeProcessOutput(out); (err == nil) != (v.AccessKeyID != "" && v.SecretAccessKey != "") {
+			t.Errorf("%q: got %+v and %v, want a whole key or an error", out, v, err)
 		}
 	})
 }
 
 // fixedResponse answers every request with the same body, without a network.
-type fixedResponse struct {
-	body      []byte
-	requested *url.URL
-}
+type fixedResponse struct{ body []byte }
 
-func (f *fixedResponse) RoundTrip(r *http.Request) (*http.Response, error) {
-	f.requested = r.URL
+func (f *fixedResponse) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(f.body))}, nil
 }
 
-// FuzzContainerCredentials checks that a token travels in plain text only to this host or its agent.
-func FuzzContainerCredentials(f *testing.F) {
-	const issued = `{"AccessKeyId":"id","SecretAccessKey":"s","Token":"t","Expiration":"2030-01-01T00:00:00Z"}`
-	for _, endpoint := range []string{"https://other.test/", "http://[::1]:1/", "http://localhost@other.test/", "http://127.0.0.1.other.test/", "%"} {
-		f.Add(endpoint, []byte(issued))
-	}
-	for _, body := range []string{issued[:30], `{"Expiration":1}`, "null", ""} {
-		f.Add("http://localhost:1/", []byte(body))
-	}
-	var trusted []netip.Prefix // the loopback networks, and the agents of ECS and EKS
-	for _, network := range []string{"127.0.0.0/8", "::1/128", "169.254.170.2/32", "169.254.170.23/32", "fd00:ec2::23/128"} {
-		trusted = append(trusted, netip.MustParsePrefix(network))
-	}
-	f.Fuzz(func(t *testing.T, endpoint string, body []byte) {
-		fuzztest.Limit(t, len(endpoint)+len(body))
-		fetch, err := finder{getenv: env(containerURL, endpoint, containerToken, "token")}.container()
-		if fetch == nil || err != nil {
-			return
-		}
-		agent := &fixedResponse{body: body}
-		_, err = fetch.obtain(&http.Client{Transport: agent}, time.Minute)
-		if err == nil && json.NewDecoder(bytes.NewReader(body)).Decode(new(map[string]json.RawMessage)) != nil {
-			t.Errorf("the response %q is accepted, want an error", body)
-		}
-		if u := agent.requested; u != nil && u.Scheme != "https" && u.Hostname() != "localhost" {
-			ip, _ := netip.ParseAddr(u.Hostname())
-			if !slices.ContainsFunc(trusted, func(p netip.Prefix) bool { return p.Contains(ip.Unmap()) }) {
-				t.Errorf("%q sends the token to %s", endpoint, u)
-			}
-		}
-	})
-}
-
-// FuzzSTSResponse checks that a response of STS yields either a whole key or an error.
-func FuzzSTSResponse(f *testing.F) {
-	const issued = `<R><Result><Credentials><AccessKeyId>id</AccessKeyId><SecretAccessKey>s</SecretAccessKey></Credentials></Result><Metadata/></R>`
-	for _, body := range []string{issued, issued[:60], "<R/>", ""} {
+// FuzzIssuerResponse checks that a response of STS or of a container's endpoint yields either a
+// whole key or an error.
+func FuzzIssuerResponse(f *testing.F) {
+	const (
+		container = `{"AccessKeyId":"id","SecretAccessKey":"s","Token":"t","Expiration":"2100-01-01T00:00:00Z"}`
+		role      = `<AssumeRoleResponse><AssumeRoleResult><Credentials><AccessKeyId>id</AccessKeyId><SecretAccessKey>s</SecretAccessKey></Credentials></AssumeRoleResult></AssumeRoleResponse>`
+	)
+	for _, body := range []string{container, container[:30], `{"Expiration":1}`, "null", " null x", "", role, role[:60], "<R/>"} {
 		f.Add([]byte(body))
+	}
+
+	f.Setenv(containerURL, "http://127.0.0.1:1/")
+	f.Setenv("AWS_MAX_ATTEMPTS", "1")
+	files := awsFiles{config: []byte("[default]\nrole_arn = r\naws_access_key_id = id\naws_secret_access_key = s")}
+	sources := map[string]source{
+		container: chain{}.source,
+		role:      chain{profile: profile{files: files}, endpoint: "https://sts.test"}.source,
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		fuzztest.Limit(t, len(body))
-		cc := &credentials.CredContext{Context: t.Context(), Client: &http.Client{Transport: &fixedResponse{body: body}}}
-		v, err := finder{}.assume(cc, "https://sts.test", role{}, nil, credentials.Value{})
-		if (err == nil) != (v.AccessKeyID != "" && v.SecretAccessKey != "") || err != nil && string(body) == issued {
-			t.Errorf("%q: got %+v and %v, want a whole key or an error", body, v, err)
+		for valid, s := range sources {
+			v, err := s.obtain(&http.Client{Transport: &fixedResponse{body: body}}, time.Minute)
+			whole := v.AccessKeyID != "" && v.SecretAccessKey != ""
+			if (err == nil) != whole || (err != nil && string(body) == valid) {
+				t.Errorf("%q: got %+v and %#v, want a whole key or an error", body, v, err)
+			}
 		}
 	})
 }

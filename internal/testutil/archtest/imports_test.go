@@ -52,6 +52,7 @@ var restrictedImports = []restrictedImport{
 	{"github.com/miekg/dns", []string{"consul/dnsapi"}, "only dnsapi speaks DNS"},
 	{"golang.org/x/mod", []string{"pki/certlog", "api/pkitypes"}, "only the certificate log uses Merkle trees and signed notes"},
 	{"github.com/minio/minio-go", []string{"backup/blobstore"}, "only blobstore speaks S3"},
+	{"github.com/aws", []string{"backup/blobstore"}, "the SDK only finds S3 credentials, and blobstore keeps it from instance metadata"},
 	{"filippo.io/age", []string{"backup/backupfile", "backup", "cli/..."}, "it encrypts backups; other packages only need the recipient type"},
 	{"github.com/cespare/xxhash", []string{"store/state", "store/mvcc"}, "it hashes every log entry, and every key of an assembled state"},
 	{"mvdan.cc/sh/v3/syntax", []string{"clients/doctor"}, "doctor parses startup scripts; its Quote is not safe to paste, so use base/shell"},
