@@ -3,7 +3,6 @@ package blobstore
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http/httptest"
 	"os"
@@ -42,6 +41,11 @@ region = ap-south-1
 
 [profile split]
 endpoint_url = https://overridden.example
+
+[profile indented]
+endpoint_url = https://overridden.example
+s3 =
+  endpoint_url = https://indented.example
 `
 
 const awsCredentials = `[work]
@@ -95,6 +99,10 @@ func TestCredentials(t *testing.T) {
 				[]string{"AWS_PROFILE", "split"},
 				Settings{keyID: "id", secretKey: "secret", s3Endpoint: "https://own.example"},
 			},
+			"endpoint below the service": {
+				[]string{"AWS_PROFILE", "indented", keyID, "a", secretKey, "b"},
+				Settings{keyID: "a", secretKey: "b", s3Endpoint: "https://indented.example"},
+			},
 			"variables override the profile": {
 				[]string{"AWS_PROFILE", "nested", keyID, "a", secretKey, "b", defaultRegion, "r", anyEndpoint, "https://e"},
 				Settings{keyID: "a", secretKey: "b", regionName: "r", s3Endpoint: "https://e"},
@@ -121,11 +129,13 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-func TestMalformedProfileIsNotQuoted(t *testing.T) {
+func TestMalformedProfileIsNamedButNotQuoted(t *testing.T) {
 	t.Parallel()
-	_, _, err := Credentials(env("HOME", awsHome(t, "", "[default]\naws_access_key_id = id\naws_secret_access_key hunter2\n")))
-	if got := fmt.Sprintf("%#v", err); !strings.Contains(got, "partial credentials") || strings.Contains(got, "hunter2") {
-		t.Errorf("got %s, want the cause without the secret", got)
+	for _, line := range []string{"aws_secret_access_key hunter2", "[hunter2", " [hunter2", "[hunter2] x", "= hunter2"} {
+		_, _, err := Credentials(env("HOME", awsHome(t, "", "[default]\n"+line+"\n")))
+		if err == nil || !strings.Contains(err.Error(), "credentials: line 2") || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%q: got %v, want the line's number without its text", line, err)
+		}
 	}
 }
 

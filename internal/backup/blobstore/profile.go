@@ -1,6 +1,7 @@
 package blobstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -8,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"syscall"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -20,7 +23,8 @@ import (
 type profile struct {
 	config.SharedConfig
 	files   awsFiles
-	unknown error // set if the environment selects a profile that does not exist
+	nested  config.Services // the settings that the profile itself indents below a service's name
+	unknown error           // set if the environment selects a profile that does not exist
 }
 
 // readProfile reads the profile that the environment selects, or the default profile.
@@ -57,7 +61,9 @@ func readProfile(getenv func(string) string) (p profile, err error) {
 			p.Credentials = own.Credentials
 		}
 	}
-	return p, nil
+
+	p.nested, err = p.files.nestedSettings(name)
+	return p, err
 }
 
 // endpoint returns the profile's endpoint for a service. Empty means Amazon's.
@@ -65,7 +71,8 @@ func (p profile) endpoint(service string) string {
 	if aws.ToBool(p.IgnoreConfiguredEndpoints) {
 		return ""
 	}
-	return cmp.Or(p.Services.ServiceValues[service]["endpoint_url"], p.BaseEndpoint)
+	const key = "endpoint_url"
+	return cmp.Or(p.Services.ServiceValues[service][key], p.nested.ServiceValues[service][key], p.BaseEndpoint)
 }
 
 // origin returns the profile at the end of the chain of source_profile settings.
@@ -96,6 +103,19 @@ func (f awsFiles) profile(name string) (p config.SharedConfig, err error) {
 		return err
 	})
 	return p, err
+}
+
+// nestedSettings returns what a profile indents below the name of a service. Providers of S3 tell
+// their users to put the endpoint there, and without it the requests would go to Amazon. The SDK
+// reads such settings only in a services section, so it gets the profile under that heading.
+func (f awsFiles) nestedSettings(name string) (config.Services, error) {
+	heading := regexp.MustCompile(`(?m)^[ \t]*\[[ \t]*(profile[ \t]+)?` + regexp.QuoteMeta(name) + `[ \t]*\]`)
+	text := slices.Concat(f.config, []byte("\n"), f.credentials)
+	text = heading.ReplaceAll(text, []byte("[services holdfast/nested]"))
+	text = append(text, "\n[profile holdfast/nested]\nservices = holdfast/nested\n"...)
+
+	p, err := awsFiles{config: text}.profile("holdfast/nested")
+	return p.Services, err
 }
 
 // withPaths calls load with paths from which each text can be read once. The SDK accepts only
@@ -140,5 +160,19 @@ func readAWSFile(getenv func(string) string, variable, name string) ([]byte, err
 	if errors.Is(err, fs.ErrNotExist) || (inaccessible && getenv(variable) == "") {
 		return nil, nil
 	}
-	return text, err
+	if err != nil {
+		return nil, err
+	}
+
+	// The SDK skips a line that it cannot parse. After a mistyped heading, one profile would get the
+	// keys or the endpoint of the next.
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		if !awsLine.Match(line) { // The error does not quote the line, which may contain a secret.
+			return nil, fmt.Errorf("%s: line %d: expected [SECTION] or KEY = VALUE", path, i+1)
+		}
+	}
+	return text, nil
 }
+
+// awsLine matches an empty line, a comment, a heading, a setting, or the continuation of a value.
+var awsLine = regexp.MustCompile(`^(\s*(\[[^\]]*\]\s*)?([#;].*)?$|[^\s\[#;=:][^=:]*[=:]|\s+[^\s\[])`)
