@@ -14,8 +14,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-
-	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // KEK is a key encryption key. A KEK wraps and unwraps small secrets, like a Kubernetes KMS v2
@@ -229,7 +227,8 @@ var errKeyText = errors.New("expected one line: " + keyTextPrefix + "…, or 32 
 // one line must remain. A raw 32-byte key is rejected, because raw bytes cannot be distinguished
 // from a 32-character passphrase.
 func parseKey(text []byte) ([]byte, error) {
-	if text = userfile.TextOrBinary(text); len(text) > keyTextMax {
+	text = secretText(text)
+	if len(text) > keyTextMax {
 		return nil, fmt.Errorf("the input is too long for a key (%d bytes): %w", len(text), errKeyText)
 	}
 	lines := keyLines(text)

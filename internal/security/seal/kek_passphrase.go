@@ -11,8 +11,6 @@ import (
 	"unicode/utf16"
 
 	"golang.org/x/crypto/argon2"
-
-	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 const (
@@ -50,7 +48,7 @@ type passphraseKEK struct {
 // its byte-order mark has been removed.
 func PassphraseKEK(file Secret) (KEK, error) {
 	trim := func(b []byte) []byte { return bytes.TrimRight(b, "\r\n") }
-	stored, clean := trim(file.Reveal()), trim(userfile.TextOrBinary(file.Reveal()))
+	stored, clean := trim(file.Reveal()), trim(secretText(file.Reveal()))
 	var wide []byte // the encoding that PowerShell's > operator writes
 	for _, c := range utf16.Encode([]rune("\ufeff" + string(clean) + "\r\n")) {
 		wide = binary.LittleEndian.AppendUint16(wide, c)

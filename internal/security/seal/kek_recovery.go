@@ -12,8 +12,6 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
-
-	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 const (
@@ -60,7 +58,7 @@ func (s Slot) Recovery() bool { return strings.HasPrefix(s.KEKID, recoveryKind+"
 // grouping, and accepts O for 0 and I or L for 1.
 func RecoveryKEK(code Secret) (KEK, error) {
 	var letters []byte
-	for _, c := range strings.ToUpper(string(userfile.TextOrBinary(code.Reveal()))) {
+	for _, c := range strings.ToUpper(string(secretText(code.Reveal()))) {
 		switch c {
 		case '-', ' ', '\t', '\r', '\n', '\u00a0', '\u2010', '\u2011', '\u2013', '\u2014': // editors substitute typographic hyphens and spaces
 			continue

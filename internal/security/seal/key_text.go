@@ -3,8 +3,6 @@ package seal
 import (
 	"fmt"
 	"strings"
-
-	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // KeyText is the content of a key file, an environment variable or a systemd credential.
@@ -29,7 +27,7 @@ func TextOf(kind string, text Secret) KeyText {
 }
 
 // Lines returns the lines that are neither blank nor comments. A line may be a key.
-func (t KeyText) Lines() []string { return keyLines(userfile.TextOrBinary(t.text.Reveal())) }
+func (t KeyText) Lines() []string { return keyLines(secretText(t.text.Reveal())) }
 
 func keyLines(text []byte) (lines []string) {
 	for l := range strings.Lines(string(text)) {
