@@ -27,8 +27,8 @@ func TestEncodingsGiveTheSameText(t *testing.T) {
 	crlf := strings.ReplaceAll(clean, "\n", "\r\n")
 	for _, form := range []string{
 		clean, crlf, "\ufeff" + crlf, "\ufeff\ufeff" + clean, strings.ReplaceAll(clean, "\n", "\r"), strings.ReplaceAll(clean, "\n", "\r\r\n"),
-		wide("\ufeff"+crlf, false), wide("\ufeff"+clean, true), wide(crlf, false), wide(clean, true),
-		strings.Replace(clean, "\n", "\n\ufeff", 1), wide("\ufeff"+strings.TrimSuffix(clean, "\n"), false) + "\n",
+		wide("\ufeff"+crlf, false), wide("\ufeff"+clean, true),
+		strings.Replace(clean, "\n", "\n\ufeff", 1),
 	} {
 		if got, err := ReadTextFrom(iotest.OneByteReader(strings.NewReader(form)), "input", MaxSecret); err != nil || string(got) != clean {
 			t.Errorf("%q: %q, %v", form, got, err)
@@ -39,11 +39,23 @@ func TestEncodingsGiveTheSameText(t *testing.T) {
 	}
 	for form, want := range map[string]string{
 		"a\n" + wide("b\r\n", false): "line 2: found a zero byte", "\xff\xfea\x00b": "truncated", "\xff\xfe\x00\xd8a\x00": "truncated",
+		wide(crlf, false): "UTF-16 without a byte-order mark", wide(clean, true): "UTF-16 without a byte-order mark",
+		wide("\ufeff"+clean, false) + "\n": "mixed with another encoding",
 	} {
 		_, err := Text([]byte(form))
 		wantError(t, form, err, want)
 		if got := TextOrBinary([]byte(form)); string(got) != form {
 			t.Errorf("TextOrBinary changed %q to %q", form, got)
+		}
+	}
+}
+
+func TestTextStreamFollowsTheMark(t *testing.T) {
+	t.Parallel()
+	const text = "caf\u00e9 \U0001f511\r\n"
+	for _, form := range []string{text, "\ufeff" + text, wide("\ufeff"+text, false), wide("\ufeff"+text, true)} {
+		if got, err := io.ReadAll(TextStream(iotest.OneByteReader(strings.NewReader(form)))); err != nil || string(got) != text {
+			t.Errorf("%q: got %q, %v; want %q", form, got, err, text)
 		}
 	}
 }

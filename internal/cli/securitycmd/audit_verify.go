@@ -240,8 +240,17 @@ func addLines(stdin io.Reader, name string, proof *audit.Proof, refused func(num
 	lines := bufio.NewScanner(userfile.TextStream(in))
 	lines.Buffer(make([]byte, 64<<10), userfile.MaxConfig)
 	for lines.Scan() {
-		if n++; len(bytes.TrimSpace(lines.Bytes())) > 0 {
-			if err := proof.Add(lines.Bytes()); err != nil {
+		n++
+		line := lines.Bytes()
+
+		// In UTF-16 without a mark, all events would count as lines of other programs. A run of zero
+		// bytes is tolerated, because a crash or a log rotation can leave one.
+		if n == 1 && len(line) >= 2 && bytes.Count(line[:2], []byte{0}) == 1 {
+			refused(n, userfile.ErrZeroByte)
+			continue
+		}
+		if len(bytes.TrimSpace(line)) > 0 {
+			if err := proof.Add(line); err != nil {
 				refused(n, err)
 			}
 		}

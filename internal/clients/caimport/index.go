@@ -55,7 +55,7 @@ func scanIndex(name string, r io.Reader, each func(entry) error) error {
 
 func parseEntry(line string) (e entry, err error) {
 	if strings.Contains(line, "\x00") {
-		return e, errors.New("unexpected NUL byte: the file is binary or partly UTF-16; save it as UTF-8")
+		return e, userfile.ErrZeroByte
 	}
 	f := strings.Split(strings.ReplaceAll(line, "\\\t", " "), "\t")
 	if len(f) < 6 || strings.TrimSpace(strings.Join(f[6:], "")) != "" {
