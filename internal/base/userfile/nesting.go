@@ -1,6 +1,7 @@
 package userfile
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -33,6 +34,8 @@ func (n *Nesting) Add(line, depth int) error {
 func tooDeep(line string) error {
 	return fmt.Errorf("%s: the nesting is %w: the limit is %d levels; check for unclosed brackets", line, ErrTooLarge, maxDepth)
 }
+
+var errRepeated = errors.New("the key is specified twice; remove the duplicate")
 
 // Key is the location of a key in a file.
 type Key struct {
@@ -99,15 +102,15 @@ type field struct {
 	unit string
 }
 
-// fieldsOf returns the fields of a struct for the given format, "yaml" or "json".
-func fieldsOf(t reflect.Type, format string) (fields []field) {
+// fieldsOf returns the fields that YAML can set in a struct.
+func fieldsOf(t reflect.Type) (fields []field) {
 	for i := range t.NumField() {
 		f := t.Field(i)
-		name, options, _ := strings.Cut(f.Tag.Get(format), ",")
-		inline := strings.Contains(options, "inline") || format == "json" && f.Anonymous && name == ""
+		name, options, _ := strings.Cut(f.Tag.Get("yaml"), ",")
+		inline := strings.Contains(options, "inline")
 		switch {
 		case inline && concrete(f.Type).Kind() == reflect.Struct:
-			fields = append(fields, fieldsOf(concrete(f.Type), format)...)
+			fields = append(fields, fieldsOf(concrete(f.Type))...)
 		case name == "-" || !f.IsExported():
 		case name == "":
 			fields = append(fields, field{strings.ToLower(f.Name), f.Type, f.Tag.Get("unit")})

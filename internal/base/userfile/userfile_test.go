@@ -201,22 +201,26 @@ func TestDecodeJSON(t *testing.T) {
 	t.Parallel()
 	var got []settings
 	unknown, err := DecodeJSON([]byte(wide("\ufeff[{\"Name\": \"a\", \"value\": \"77u/\",\r\n\"more\": 1}, {\"more\": 2}]", false)), &got)
-	if err != nil || len(got) != 2 || got[0].Name != "a" || string(got[0].Value) != "\ufeff" || fmt.Sprint(unknown) != "[line 2: [0].more]" {
+	if err != nil || len(got) != 2 || got[0].Name != "a" || string(got[0].Value) != "\ufeff" || fmt.Sprint(unknown) != "line 2: [0].more" {
 		t.Errorf("%v, unknown %v, %v", got, unknown, err)
 	}
 	for text, want := range map[string]string{
 		"{\"name\": \"a\",\n\"NAME\": \"b\"}": "line 2: NAME: the key is specified twice",
 		"{\"limits\":\n{\"quota\": 1.5}}":     "line 2: limits.quota: expected a whole number",
 		"{\n\"value\": \"not base64\"}":       "line 2: value: expected base64-encoded text",
-		"{\"on\": true,\n\n}":                 "line 3: invalid character",
+		"{\"on\": true,\n\n}":                 "line 1: invalid character ','",
+		"{\"on\":\n\"SECRET\"}":               "line 2: on: expected true or false",
+		`{"count": 256}`:                      "line 1: count: expected a whole number between 0 and 255",
+		`{"other": {"a": 1, "a": 2}}`:         "line 1: other.a: the key is specified twice",
+		`{"name": "\ud800"}`:                  "line 1: invalid surrogate pair",
 		`{"name": "C:\consul"}`:               "each backslash twice",
 		`{"name": "C:\users"}`:                "each backslash twice",
-		"{\"name\": \"a\n}":                   "a closing quote is missing",
+		"{\"name\": \"a\n}":                   `invalid character '\n' in string`,
 		`{name: "a"}`:                         "straight double quotes",
 		`{"name": “a”}`:                       "straight double quotes",
-		`{"name": "a" // b`:                   "JSON does not allow comments",
-		`{"list": ["a",]}`:                    "or a comma before a closing bracket",
-		`{"name": "a" "on": true}`:            "check the commas",
+		`{"name": "a" // b`:                   "no comments",
+		`{"list": ["a",]}`:                    "trailing commas",
+		`{"name": "a" "on": true}`:            "(expecting ',' or '}')",
 		"{}\n{}":                              "line 2: unexpected data after the JSON value",
 		"{\n\"list\": [":                      "line 2: the JSON is truncated",
 		"{\"name\": \"caf\xe9\"}":             "line 1: invalid UTF-8",
@@ -226,6 +230,17 @@ func TestDecodeJSON(t *testing.T) {
 	} {
 		_, err := DecodeJSON([]byte(text), new(settings))
 		wantError(t, text, err, want)
+		if err != nil && strings.Contains(err.Error(), "SECRET") {
+			t.Errorf("the error quotes a value: %v", err)
+		}
+	}
+}
+
+func TestCheckJSONReturnsEveryDuplicate(t *testing.T) {
+	t.Parallel()
+	repeated, err := CheckJSON([]byte(`{"a": "a", "list": [{"a": 1}, {"a": 1,` + "\n" + `"a": "caf` + "\xe9" + `"}],` + "\n" + `"a": {}}`))
+	if want := "[line 2: list[1].a line 3: a]"; err != nil || fmt.Sprint(repeated) != want {
+		t.Errorf("got %v, %v; want %s", repeated, err, want)
 	}
 }
 
@@ -240,26 +255,14 @@ func TestRoundedSize(t *testing.T) {
 	}
 }
 
-func TestErrorNamesANoBreakSpace(t *testing.T) {
+func TestErrorShowsANoBreakSpace(t *testing.T) {
 	t.Parallel()
-	type settings struct {
-		Name    string
-		Count   int
-		Section struct{ Key string }
-	}
-	for text, want := range map[string]string{
-		"name:\u00a0a\n": "line 1 contains a no-break space (U+00A0)",
-		"# a\u00a0b\nsection:\n\u00a0\u00a0key: a\n": "line 3 contains a no-break space (U+00A0)",
-		"name: a\ncount:\u202f1\n":                   "line 2 contains a no-break space (U+202F)",
-		"{\n\u00a0\"Name\": \"a\"}":                  "line 2 contains a no-break space (U+00A0)",
-		"name: a\u00a0b\ncount: x\n":                 "", // the space is not the cause
-	} {
-		err := DecodeYAML([]byte(text), new(settings))
-		if text[0] == '{' {
-			_, err = DecodeJSON([]byte(text), new(settings))
-		}
-		if err == nil || !strings.Contains(err.Error(), want) || strings.Count(err.Error(), "contains a no-break") != min(len(want), 1) {
-			t.Errorf("%q: got %v, want an error with %q", text, err, want)
+	_, jsonErr := DecodeJSON([]byte("{\n\u00a0\"name\": \"a\"}"), new(settings))
+	yamlErr := DecodeYAML([]byte("limits:\n\u00a0\u00a0quota-bytes: 1\n"), new(settings))
+	for _, err := range []error{jsonErr, yamlErr} {
+		wantError(t, "an indented key", err, "line 2")
+		if !strings.Contains(NoBreakSpace(fmt.Sprint(err)), "U+00A0") {
+			t.Errorf("got %v, want an error that shows the no-break space", err)
 		}
 	}
 }

@@ -16,14 +16,6 @@ import (
 // number of values are checked with all aliases expanded, so callers can follow aliases safely. On
 // a syntax error, it also returns the documents that precede the error.
 func YAML(data []byte) ([]*yaml.Node, error) {
-	docs, err := parseYAML(data)
-	return docs, ExplainSpaces(err, data, func(plain []byte) error {
-		_, err := parseYAML(plain)
-		return err
-	})
-}
-
-func parseYAML(data []byte) ([]*yaml.Node, error) {
 	text, err := Text(data)
 	if err != nil {
 		return nil, err

@@ -30,13 +30,11 @@ func DecodeYAML(data []byte, v any) error { return DecodeYAMLChecked(data, v, ni
 // empty, which can refuse it. The decoded v cannot distinguish such a value from a missing key. key is
 // the key of the value or of its list, and is empty in a map. An empty section is not passed.
 func DecodeYAMLChecked(data []byte, v any, empty func(key string, value *yaml.Node) error) error {
-	return ExplainSpaces(decoder{empty: empty}.decode(data, v), data, func(plain []byte) error {
-		return decoder{empty: empty}.decode(plain, reflect.New(reflect.TypeOf(v).Elem()).Interface())
-	})
+	return decoder{empty: empty}.decode(data, v)
 }
 
 func (d decoder) decode(data []byte, v any) error {
-	docs, err := parseYAML(data)
+	docs, err := YAML(data)
 	if err != nil || len(docs) == 0 {
 		return err
 	}
@@ -149,7 +147,7 @@ func (d *decoder) prepareMapping(n *yaml.Node, t reflect.Type, path string) (*ya
 	}
 	var fields []field
 	if t.Kind() == reflect.Struct {
-		fields = fieldsOf(t, "yaml")
+		fields = fieldsOf(t)
 	}
 	out := &yaml.Node{Kind: yaml.MappingNode, Line: n.Line}
 	for _, e := range entries {
@@ -200,7 +198,7 @@ func suggestKey(key string, fields []field) string {
 		if concrete(f.typ).Kind() != reflect.Struct {
 			continue
 		}
-		for _, inner := range fieldsOf(concrete(f.typ), "yaml") {
+		for _, inner := range fieldsOf(concrete(f.typ)) {
 			if plain(f.name+inner.name) == plain(key) || len(key) > 8 && plain(inner.name) == plain(key) {
 				return fmt.Sprintf("use %s, indented under %s", inner.name, f.name)
 			}

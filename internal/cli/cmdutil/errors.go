@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"syscall"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -47,8 +46,7 @@ func PrintError(w io.Writer, err error) {
 	if hint := HintOf(err); hint != "" {
 		fmt.Fprintf(w, "hint: %s\n", hint)
 	}
-	text := err.Error() + HintOf(err)
-	if space := userfile.NoBreakSpace(text); space != "" && !strings.Contains(text, space) {
+	if space := userfile.NoBreakSpace(err.Error() + HintOf(err)); space != "" {
 		fmt.Fprintf(w, "hint: the input contains %s\n", space)
 	}
 }

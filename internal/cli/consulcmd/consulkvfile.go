@@ -77,8 +77,8 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	if err != nil {
 		return cmdutil.WithHint(fmt.Errorf("the input is not in the format of `consul kv export`: %s: %w", name, err), "specify @FILE, or - for standard input")
 	}
-	for _, key := range unknown {
-		fmt.Fprintf(std.err, "warning: %s: %s is not imported: only the fields key, flags and value are supported\n", name, key)
+	if unknown != nil {
+		fmt.Fprintf(std.err, "warning: %s: %s is not imported: only the fields key, flags and value are supported\n", name, unknown)
 	}
 	for i, p := range pairs {
 		if p.Key == "" {

@@ -30,13 +30,7 @@ func Parse(data []byte, convert func(*ast.ObjectList) error) (err error) {
 	}
 	file, err := parse(data)
 	if err != nil {
-		return userfile.ExplainSpaces(err, data, func(plain []byte) error {
-			if err := checkNesting(plain); err != nil {
-				return err
-			}
-			_, err := parse(plain)
-			return err
-		})
+		return err
 	}
 	list, ok := file.Node.(*ast.ObjectList)
 	if !ok {

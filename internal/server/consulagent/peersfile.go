@@ -116,8 +116,8 @@ func parsePeers(data []byte) (listed []listedServer, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(unknown) > 0 {
-		return nil, fmt.Errorf("%s: unknown key: expected id, address or non_voter", unknown[0])
+	if unknown != nil {
+		return nil, fmt.Errorf("%s: unknown key: expected id, address or non_voter", unknown)
 	}
 	for _, address := range addresses {
 		listed = append(listed, listedServer{Address: address})

@@ -13,6 +13,8 @@ import (
 // them is a decoder itself.
 var foreign = map[string]*regexp.Regexp{
 	"encoding/json":                    regexp.MustCompile(`^(Unmarshal|Decode|Token)$`),
+	"encoding/json/v2":                 regexp.MustCompile(`^Unmarshal`),
+	"encoding/json/jsontext":           regexp.MustCompile(`^Read(Token|Value)$`),
 	"go.yaml.in/yaml/v3":               regexp.MustCompile(`^(Unmarshal|Decode)$`),
 	"encoding/pem":                     regexp.MustCompile(`^Decode$`),
 	"encoding/asn1":                    regexp.MustCompile(`^Unmarshal`),
