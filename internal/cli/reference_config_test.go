@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -147,8 +148,8 @@ func (p *configPage) facts(key string, value reflect.Value) string {
 			facts = append(facts, "`--"+name+"`")
 		}
 	}
-	if d, ok := value.Interface().(time.Duration); ok {
-		facts = append(facts, "default `"+cmdutil.FormatDuration(d)+"`")
+	if d, ok := value.Interface().(userfile.Duration); ok {
+		facts = append(facts, "default `"+cmdutil.FormatDuration(time.Duration(d))+"`")
 	} else if text := fmt.Sprint(value.Interface()); text != "" && text != "[]" && text != "map[]" {
 		facts = append(facts, "default `"+text+"`")
 	}

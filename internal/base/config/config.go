@@ -212,7 +212,7 @@ type Seal struct {
 	KEK string `yaml:"kek"`
 	// ScrubBytesPerSecond is the rate, in bytes per second, at which the background scrub reads
 	// encrypted files to detect corruption. A value of 0 disables the scrub. Default: 4 MiB.
-	ScrubBytesPerSecond int64 `yaml:"scrub-bytes-per-second" unit:"bytes"`
+	ScrubBytesPerSecond userfile.Size `yaml:"scrub-bytes-per-second"`
 	// EncryptionConfig is the path of a Kubernetes EncryptionConfiguration file, which specifies
 	// how the values of Kubernetes resources are encrypted. It applies only to `holdfast server`. A
 	// member declares the configuration to the cluster at startup, and the most recently declared
@@ -231,10 +231,10 @@ type Seal struct {
 type Raft struct {
 	// Heartbeat is the interval between the leader's heartbeats. It must be at least 1ms. Default:
 	// 100ms.
-	Heartbeat time.Duration `yaml:"heartbeat"`
+	Heartbeat userfile.Duration `yaml:"heartbeat"`
 	// Election is how long a follower waits without a heartbeat before it may start an election. It
 	// must be at least 5 heartbeat intervals and at most 50s. Default: 1s.
-	Election time.Duration `yaml:"election"`
+	Election userfile.Duration `yaml:"election"`
 	// SnapshotCount is the number of applied entries after which the state is flushed to disk, so
 	// that those entries can be removed from the Raft log. With 0, flushes are triggered by size.
 	// Default: 0.
@@ -255,21 +255,21 @@ type Limits struct {
 	// of the store exceeds it, including the history that compaction.retention keeps. `holdfast
 	// server` clears the alarm when there is room again. A value of 0 means 2 GiB, and a negative
 	// value disables the quota.
-	QuotaBytes int64 `yaml:"quota-bytes" unit:"bytes"`
+	QuotaBytes userfile.Size `yaml:"quota-bytes"`
 	// ReserveBytes is the amount of free disk space, in bytes, below which the NOSPACE alarm is
 	// raised. The alarm is cleared when twice that amount is free, or earlier on a small volume. A
 	// value of 0 means 128 MiB, and a negative value disables the check.
-	ReserveBytes int64 `yaml:"reserve-bytes" unit:"bytes"`
+	ReserveBytes userfile.Size `yaml:"reserve-bytes"`
 	// CacheBytes is the size in bytes to which the table cache grows with the store, between
 	// 64 MiB and 1 TiB. A value of 0 means a quarter of the memory limit (the cgroup's limit or GOMEMLIMIT), or
 	// 512 MiB if there is no limit.
-	CacheBytes int64 `yaml:"cache-bytes" unit:"bytes"`
+	CacheBytes userfile.Size `yaml:"cache-bytes"`
 	// MaxTxnOps is the maximum number of operations in one transaction. It must be at least 1.
 	// Default: 128.
 	MaxTxnOps uint `yaml:"max-txn-ops"`
 	// MaxRequestBytes is the maximum size of one request in bytes. It must be between 1 and
 	// 262144000 (250 MiB). Default: 1572864 (1.5 MiB).
-	MaxRequestBytes uint `yaml:"max-request-bytes" unit:"bytes"`
+	MaxRequestBytes userfile.Size `yaml:"max-request-bytes"`
 	// MaxConcurrentStreams is the maximum number of concurrent streams on one client connection.
 	// Default: 10000 (server), 4294967295 (etcd).
 	MaxConcurrentStreams uint32 `yaml:"max-concurrent-streams"`
@@ -279,13 +279,13 @@ type Limits struct {
 type Keepalive struct {
 	// MinTime is the minimum interval that a client must leave between keepalive pings. Default:
 	// 5s.
-	MinTime time.Duration `yaml:"min-time"`
+	MinTime userfile.Duration `yaml:"min-time"`
 	// Interval is how long a connection may be idle before the server pings it. A value of 0
 	// selects the default. Default: 2h.
-	Interval time.Duration `yaml:"interval"`
+	Interval userfile.Duration `yaml:"interval"`
 	// Timeout is how long the server waits for the response to a ping before it closes the
 	// connection. A value of 0 selects the default. Default: 20s.
-	Timeout time.Duration `yaml:"timeout"`
+	Timeout userfile.Duration `yaml:"timeout"`
 }
 
 // Compaction configures the automatic compaction of key history.
@@ -305,7 +305,7 @@ type Compaction struct {
 	BatchLimit uint64 `yaml:"batch-limit"`
 	// SleepInterval is the pause between batches when compacted history is deleted. With 0, each
 	// pause lasts as long as the preceding batch while clients are writing. Default: 0.
-	SleepInterval time.Duration `yaml:"sleep-interval"`
+	SleepInterval userfile.Duration `yaml:"sleep-interval"`
 }
 
 // Auth configures user authentication.
@@ -314,7 +314,7 @@ type Auth struct {
 	// jwt,pub-key=FILE,priv-key=FILE,sign-method=METHOD,ttl=DURATION. Default: simple.
 	Token string `yaml:"token"`
 	// TokenTTL is the lifetime of a simple token, given in seconds or as a duration. Default: 300.
-	TokenTTL uint `yaml:"token-ttl" unit:"seconds"`
+	TokenTTL userfile.Seconds `yaml:"token-ttl"`
 	// BcryptCost is the bcrypt cost factor for hashing passwords. It must be between 4 and 31.
 	// Default: 10.
 	BcryptCost uint `yaml:"bcrypt-cost"`
@@ -352,7 +352,7 @@ type TLS struct {
 	// StaleTrust is how long a `holdfast server` member that has no leader keeps serving clients
 	// other than admins. Without a leader, the member cannot learn about revoked certificates. A
 	// nonzero value must be at least 5 election timeouts. Default: 0 (no limit).
-	StaleTrust time.Duration `yaml:"stale-trust"`
+	StaleTrust userfile.Duration `yaml:"stale-trust"`
 	// CloseExpired closes a client's connections when its certificate expires. `holdfast server`
 	// always does this; etcd and Consul never do.
 	CloseExpired bool `yaml:"-"`
@@ -387,18 +387,18 @@ func (t TLSFiles) Given() bool { return t.CertFile != "" || t.KeyFile != "" }
 type Watch struct {
 	// ProgressInterval is the interval between progress notifications for watches that request
 	// them. Default: 10m.
-	ProgressInterval time.Duration `yaml:"progress-interval"`
+	ProgressInterval userfile.Duration `yaml:"progress-interval"`
 }
 
 // Checks configures consistency checks between members and warnings about slow requests.
 type Checks struct {
 	// CorruptCheckInterval is the interval at which the members' data hashes are compared to detect
 	// corruption. A value of 0 disables the check. Default: 0.
-	CorruptCheckInterval time.Duration `yaml:"corrupt-check-interval"`
+	CorruptCheckInterval userfile.Duration `yaml:"corrupt-check-interval"`
 	// WarnUnary is the duration above which a unary request is logged as slow. Default: 300ms.
-	WarnUnary time.Duration `yaml:"warn-unary"`
+	WarnUnary userfile.Duration `yaml:"warn-unary"`
 	// WarnApply is the duration above which applying a request is logged as slow. Default: 100ms.
-	WarnApply time.Duration `yaml:"warn-apply"`
+	WarnApply userfile.Duration `yaml:"warn-apply"`
 }
 
 // Web configures the HTTP endpoints.
@@ -543,17 +543,17 @@ func common() *Config {
 	return &Config{
 		Seal: Seal{ScrubBytesPerSecond: 4 << 20},
 		Raft: Raft{
-			Heartbeat: 100 * time.Millisecond, Election: time.Second, StrictReconfig: true, MaxLearners: 1,
+			Heartbeat: userfile.Duration(100 * time.Millisecond), Election: userfile.Duration(time.Second), StrictReconfig: true, MaxLearners: 1,
 		},
 		Limits: Limits{MaxTxnOps: 128, MaxRequestBytes: 1572864, MaxConcurrentStreams: math.MaxUint32},
 		Keepalive: Keepalive{
-			MinTime: 5 * time.Second, Interval: 2 * time.Hour, Timeout: 20 * time.Second,
+			MinTime: userfile.Duration(5 * time.Second), Interval: userfile.Duration(2 * time.Hour), Timeout: userfile.Duration(20 * time.Second),
 		},
 		Compaction: Compaction{Mode: "periodic", Retention: "0"},
 		Auth:       Auth{Token: "simple", TokenTTL: 300, BcryptCost: 10, AdminKey: AdminKeyAuto},
 		TLS:        TLS{SelfSignedYears: 1},
-		Watch:      Watch{ProgressInterval: 10 * time.Minute},
-		Checks:     Checks{WarnUnary: 300 * time.Millisecond, WarnApply: 100 * time.Millisecond},
+		Watch:      Watch{ProgressInterval: userfile.Duration(10 * time.Minute)},
+		Checks:     Checks{WarnUnary: userfile.Duration(300 * time.Millisecond), WarnApply: userfile.Duration(100 * time.Millisecond)},
 		Web:        Web{Gateway: true, MetricsLevel: "basic", CORS: []string{"*"}, HostWhitelist: []string{"*"}},
 		Log: Log{
 			Level: "info", Outputs: []string{"stderr"},

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
@@ -34,7 +35,7 @@ func TestFileIsStrict(t *testing.T) {
 func TestPrintedConfigurationReadsBack(t *testing.T) {
 	t.Parallel()
 	c := Server()
-	c.Name, c.Join, c.Raft.Heartbeat = "x", "HF1-secret", 50*time.Millisecond
+	c.Name, c.Join, c.Raft.Heartbeat = "x", "HF1-secret", userfile.Duration(50*time.Millisecond)
 	data, err := c.YAML()
 	if err != nil {
 		t.Fatal(err)
@@ -63,14 +64,15 @@ func TestPrintedConfigurationReadsBack(t *testing.T) {
 func TestServerServesNoPlaintext(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*Config){
-		"client":        func(c *Config) { c.Listen.Client = MustURLs("http://127.0.0.1:2379") },
-		"peer":          func(c *Config) { c.Listen.Peer = MustURLs("http://127.0.0.1:2380") },
-		"public":        func(c *Config) { c.Listen.Public = MustURLs("http://127.0.0.1:2378") },
-		"http":          func(c *Config) { c.Listen.HTTP = MustURLs("unix://x") },
-		"metrics wide":  func(c *Config) { c.Listen.Metrics = MustURLs("http://0.0.0.0:2377") },
-		"no client":     func(c *Config) { c.Listen.Client = nil },
-		"host name":     func(c *Config) { c.Listen.Client = MustURLs("https://example.com:1") },
-		"slow election": func(c *Config) { c.Raft.Election = time.Hour },
+		"client":                func(c *Config) { c.Listen.Client = MustURLs("http://127.0.0.1:2379") },
+		"peer":                  func(c *Config) { c.Listen.Peer = MustURLs("http://127.0.0.1:2380") },
+		"public":                func(c *Config) { c.Listen.Public = MustURLs("http://127.0.0.1:2378") },
+		"http":                  func(c *Config) { c.Listen.HTTP = MustURLs("unix://x") },
+		"metrics wide":          func(c *Config) { c.Listen.Metrics = MustURLs("http://0.0.0.0:2377") },
+		"no client":             func(c *Config) { c.Listen.Client = nil },
+		"host name":             func(c *Config) { c.Listen.Client = MustURLs("https://example.com:1") },
+		"negative request size": func(c *Config) { c.Limits.MaxRequestBytes = -1 },
+		"slow election":         func(c *Config) { c.Raft.Election = userfile.Duration(time.Hour) },
 	} {
 		c := Server()
 		change(c)

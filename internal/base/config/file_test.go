@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 func fromFile(t *testing.T, text string) *Config {
@@ -25,7 +27,7 @@ func TestUnitsInTheFile(t *testing.T) {
 	t.Parallel()
 	c := fromFile(t, "limits: {quota-bytes: 8GiB, max-request-bytes: 1.5MiB}\nauth: {token-ttl: 5m}\ntls: {stale-trust: 1d}\ncompaction: {retention: 7d}\n")
 	keep, _, err := c.Compaction.Keep()
-	if c.Limits.QuotaBytes != 8<<30 || c.Limits.MaxRequestBytes != 3<<19 || c.Auth.TokenTTL != 300 || c.TLS.StaleTrust != 24*time.Hour || keep != 7*24*time.Hour {
+	if c.Limits.QuotaBytes != 8<<30 || c.Limits.MaxRequestBytes != 3<<19 || c.Auth.TokenTTL != 300 || time.Duration(c.TLS.StaleTrust) != 24*time.Hour || keep != 7*24*time.Hour {
 		t.Errorf("%+v, %v", c, err)
 	}
 }
@@ -47,7 +49,7 @@ func TestValidateNamesThePlace(t *testing.T) {
 		}
 	}
 	c := fromFile(t, "raft: {heartbeat: 50ms}")
-	c.Raft.Heartbeat = time.Second // as a flag would
+	c.Raft.Heartbeat = userfile.Duration(time.Second) // as a flag would
 	if _, err := c.Validate(); err == nil || strings.Contains(err.Error(), "server.yaml") {
 		t.Errorf("a value that is not from the file: %v", err)
 	}

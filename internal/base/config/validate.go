@@ -294,7 +294,7 @@ func (c *Config) validateListen() error {
 }
 
 func (c *Config) validateRaft() error {
-	tick, election := c.Raft.Heartbeat.Milliseconds(), c.Raft.Election.Milliseconds()
+	tick, election := time.Duration(c.Raft.Heartbeat).Milliseconds(), time.Duration(c.Raft.Election).Milliseconds()
 	switch {
 	case tick <= 0:
 		return fmt.Errorf("--heartbeat-interval must be >0 (set to %dms)", tick)
@@ -302,7 +302,7 @@ func (c *Config) validateRaft() error {
 		return fmt.Errorf("--election-timeout must be >0 (set to %dms)", election)
 	case 5*tick > election:
 		return fmt.Errorf("--election-timeout[%vms] should be at least as 5 times as --heartbeat-interval[%vms]", election, tick)
-	case c.Raft.Election > maxElection:
+	case time.Duration(c.Raft.Election) > maxElection:
 		return fmt.Errorf("--election-timeout[%vms] is too long, and should be set less than %vms", election, maxElection.Milliseconds())
 	case c.Raft.MaxLearners < 0:
 		return fmt.Errorf("--max-learners must not be negative (set to %d)", c.Raft.MaxLearners)
@@ -427,7 +427,7 @@ func (c *Config) validateRest() error {
 	if c.Seal.ScrubBytesPerSecond < 0 {
 		return errors.New("seal.scrub-bytes-per-second must not be negative")
 	}
-	if c.Limits.MaxRequestBytes == 0 || c.Limits.MaxTxnOps == 0 {
+	if c.Limits.MaxRequestBytes <= 0 || c.Limits.MaxTxnOps == 0 {
 		return errors.New("--max-request-bytes and --max-txn-ops must be >0")
 	}
 	if size := c.Limits.CacheBytes; size != 0 && size < 1<<20 {

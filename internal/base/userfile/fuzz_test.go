@@ -16,13 +16,13 @@ type settings struct {
 	Name   string            `yaml:"name" json:"name"`
 	On     bool              `yaml:"on" json:"on"`
 	Count  uint8             `yaml:"count" json:"count"`
-	Wait   time.Duration     `yaml:"wait" json:"-"`
-	TTL    uint              `yaml:"ttl" json:"-" unit:"seconds"`
+	Wait   Duration          `yaml:"wait" json:"-"`
+	TTL    Seconds           `yaml:"ttl" json:"-"`
 	List   []string          `yaml:"list" json:"list"`
 	Labels map[string]string `yaml:"labels" json:"labels"`
 	Value  []byte            `yaml:"-" json:"value"`
 	Limits struct {
-		Quota int64 `yaml:"quota-bytes" json:"quota" unit:"bytes"`
+		Quota Size `yaml:"quota-bytes" json:"quota"`
 	} `yaml:"limits" json:"limits"`
 }
 

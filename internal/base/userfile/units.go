@@ -59,6 +59,18 @@ func ParseSize(text string) (int64, error) {
 	return n.Num().Int64(), nil
 }
 
+// parseWhole parses a whole number without a unit.
+func parseWhole(text string) (*big.Int, error) {
+	n, unit, err := parseNumber(text)
+	if err != nil {
+		return nil, err
+	}
+	if unit != "" || !n.IsInt() {
+		return nil, errWhole
+	}
+	return n.Num(), nil
+}
+
 // parseNumber parses a number without rounding and returns it with its unit suffix.
 func parseNumber(text string) (n *big.Rat, unit string, err error) {
 	if text = strings.TrimSpace(text); len(text) > maxNumber {

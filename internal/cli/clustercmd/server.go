@@ -157,7 +157,7 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&c.Seal.EncryptionConfig, "encryption-provider-config", "", "path to a Kubernetes EncryptionConfiguration file that applies to all members; restarting without this flag removes this member's configuration")
 	fl.StringVar(&c.Seal.EncryptionPrefix, "encryption-etcd-prefix", c.Seal.EncryptionPrefix, "key prefix to which the EncryptionConfiguration applies")
 	fl.StringArrayVar(&c.Audit.To, "audit-to", nil, "destination to stream the audit log to: syslog:, syslog+tls://HOST:PORT, file:///PATH or https://HOST/PATH (repeatable)")
-	cmdutil.DurationVar(fl, &c.TLS.StaleTrust, "stale-trust", 0, "maximum time without a leader before the member treats its revocation data as stale and serves only admins and health checks; 0 means no limit")
+	cmdutil.DurationVar(fl, (*time.Duration)(&c.TLS.StaleTrust), "stale-trust", 0, "maximum time without a leader before the member treats its revocation data as stale and serves only admins and health checks; 0 means no limit")
 	fl.StringVar(&c.SkipEntry, "skip-entry", "", "Raft log entry (INDEX:HASH) to skip because it causes members to crash; must be set once on every member")
 	fl.BoolVar(&c.Bootstrap.ForceNewCluster, "force-new-cluster", false, "force a new single-member cluster from this member's data after permanent quorum loss; applied only once, and rejected if another member is reachable")
 	fl.StringVar(&c.Tracing.Endpoint, "tracing-endpoint", "", "send OpenTelemetry request traces to this collector (OTLP over gRPC): https://HOST:4317, or http:// on this host (default: disabled)")

@@ -12,11 +12,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/uuid"
 )
 
@@ -227,8 +227,8 @@ func (r *reader) raft(s *settings, c *config.Config, _ Options) error {
 	if s.raftMultiplier < 0 || s.raftMultiplier > 10 {
 		return fmt.Errorf("performance.raft_multiplier cannot be %d: use 1 to 10, or 0 for the default", s.raftMultiplier)
 	}
-	c.Raft.Heartbeat *= time.Duration(max(s.raftMultiplier, 1))
-	c.Raft.Election *= time.Duration(max(s.raftMultiplier, 1))
+	c.Raft.Heartbeat *= userfile.Duration(max(s.raftMultiplier, 1))
+	c.Raft.Election *= userfile.Duration(max(s.raftMultiplier, 1))
 	c.Raft.MaxLearners = 8 // the number of servers that can join concurrently
 	a := c.Consul
 	if !a.Server {

@@ -120,7 +120,7 @@ func number[T integer](p *T) binding { return measured(p, nil) }
 func size[T integer](p *T) binding { return measured(p, userfile.ParseSize) }
 
 // seconds binds a number of seconds, which may also be written as a duration.
-func seconds(p *uint) binding { return measured(p, whole(time.Second, "seconds")) }
+func seconds(p *userfile.Seconds) binding { return measured(p, whole(time.Second, "seconds")) }
 
 // whole returns a parser that converts a duration to a whole number of units.
 func whole(unit time.Duration, name string) func(string) (int64, error) {
@@ -133,24 +133,29 @@ func whole(unit time.Duration, name string) func(string) (int64, error) {
 	}
 }
 
-func duration(p *time.Duration) binding {
-	return field[time.Duration]{ptr: p, parse: userfile.ParseDuration, print: time.Duration.String, unit: time.Nanosecond}
-}
+func duration[T ~int64](p *T) binding { return shownAs(p, 0) }
 
 // shownAs binds a duration that defaults to 0 but displays etcd's default.
-func shownAs(p *time.Duration, shown time.Duration) binding {
-	return field[time.Duration]{ptr: p, parse: userfile.ParseDuration, print: func(d time.Duration) string { return cmp.Or(d, shown).String() }, unit: time.Nanosecond}
+func shownAs[T ~int64](p *T, shown time.Duration) binding {
+	return field[T]{
+		ptr: p, unit: time.Nanosecond,
+		parse: func(s string) (T, error) {
+			d, err := userfile.ParseDuration(s)
+			return T(d), err
+		},
+		print: func(d T) string { return cmp.Or(time.Duration(d), shown).String() },
+	}
 }
 
 // milliseconds binds a duration that etcd's flag expresses in milliseconds.
-func milliseconds(p *time.Duration) binding {
-	return field[time.Duration]{
+func milliseconds(p *userfile.Duration) binding {
+	return field[userfile.Duration]{
 		ptr: p, given: new(string),
-		parse: func(s string) (time.Duration, error) {
+		parse: func(s string) (userfile.Duration, error) {
 			n, err := parseInteger[uint32](s, whole(time.Millisecond, "milliseconds"))
-			return time.Duration(n) * time.Millisecond, err
+			return userfile.Duration(time.Duration(n) * time.Millisecond), err
 		},
-		print: func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) },
+		print: func(d userfile.Duration) string { return strconv.FormatInt(time.Duration(d).Milliseconds(), 10) },
 	}
 }
 

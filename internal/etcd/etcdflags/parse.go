@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // Version is the etcd release whose behaviour and flags Holdfast is compatible with.
@@ -294,6 +295,10 @@ func shown(name string, b binding) any {
 		return *t
 	case *int64:
 		return *t
+	case *userfile.Size:
+		return int64(*t)
+	case *userfile.Seconds:
+		return uint64(*t)
 	case *uint32:
 		return *t
 	case *uint:

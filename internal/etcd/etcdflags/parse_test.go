@@ -216,7 +216,7 @@ func TestAliasesLeadSomewhere(t *testing.T) {
 		}
 	}
 	r := mustParse(t, "--experimental-watch-progress-notify-interval=5s", "--experimental-initial-corrupt-check")
-	if r.Config.Watch.ProgressInterval != 5*time.Second || !r.says("feature gate InitialCorruptCheck has no effect") {
+	if time.Duration(r.Config.Watch.ProgressInterval) != 5*time.Second || !r.says("feature gate InitialCorruptCheck has no effect") {
 		t.Errorf("the aliases did not take effect: %+v", r.Config.Watch)
 	}
 	if !r.says("--experimental-watch-progress-notify-interval was removed") {
@@ -229,7 +229,7 @@ func TestSyntax(t *testing.T) {
 	r := mustParse(t, "-name", "a", "--strict-reconfig-check=false", "--snapshot-catchup-entries", "7", "--heartbeat-interval=10", "--election-timeout=50",
 		"--listen-client-urls=https://127.0.0.1:1,http://127.0.0.1:2", "--advertise-client-urls=http://127.0.0.1:2", "--cert-file=c", "--key-file=k")
 	c := r.Config
-	if c.Name != "a" || c.Raft.StrictReconfig || c.Raft.CatchUpEntries != 7 || c.Raft.Heartbeat != 10*time.Millisecond || len(c.Listen.Client) != 2 {
+	if c.Name != "a" || c.Raft.StrictReconfig || c.Raft.CatchUpEntries != 7 || time.Duration(c.Raft.Heartbeat) != 10*time.Millisecond || len(c.Listen.Client) != 2 {
 		t.Errorf("parsed %+v", c)
 	}
 	if c.Bootstrap.InitialCluster != "a=http://localhost:2380" {
@@ -403,7 +403,7 @@ discovery-config:
 		t.Fatal(err)
 	}
 	got := r.Config
-	if got.Name != "filed" || got.DataDir != "filed.etcd" || got.Watch.ProgressInterval != 5*time.Second {
+	if got.Name != "filed" || got.DataDir != "filed.etcd" || time.Duration(got.Watch.ProgressInterval) != 5*time.Second {
 		t.Errorf("%+v", got)
 	}
 	if got.TLS.Client.CRLFile != "crl.pem" || len(got.TLS.Client.AllowedCNs) != 2 || !got.TLS.Peer.AutoTLS || len(got.TLS.CipherSuites) != 2 {

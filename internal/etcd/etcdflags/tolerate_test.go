@@ -72,7 +72,7 @@ func TestVariablesOfOthers(t *testing.T) {
 		}
 	}
 	r, err := (&call{env: []string{"ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME=1h", "ETCD_CORRUPT_CHECK_TIME=2h"}}).parse()
-	if err != nil || r.Config.Checks.CorruptCheckInterval != 2*time.Hour {
+	if err != nil || time.Duration(r.Config.Checks.CorruptCheckInterval) != 2*time.Hour {
 		t.Errorf("an old name wins over the new one: %v %v", r.Config.Checks, err)
 	}
 }

@@ -18,7 +18,7 @@ func TestUnitsAreTheSameEverywhere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err, c.stderr.String())
 		}
-		if c := r.Config; c.Limits.QuotaBytes != 8<<30 || c.Keepalive.Interval != 24*time.Hour || c.Raft.Election != 2*time.Second || c.Auth.TokenTTL != 300 {
+		if c := r.Config; c.Limits.QuotaBytes != 8<<30 || time.Duration(c.Keepalive.Interval) != 24*time.Hour || time.Duration(c.Raft.Election) != 2*time.Second || c.Auth.TokenTTL != 300 {
 			t.Errorf("%+v", c)
 		}
 	}

@@ -147,7 +147,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	if env.calls = new(providerCalls); env.Starting != nil {
 		defer context.AfterFunc(env.Starting, env.calls.stop)()
 	}
-	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline, cacheBytes: cacheBytes(c.Limits.CacheBytes, memlimit.Bytes())}
+	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline, cacheBytes: cacheBytes(int64(c.Limits.CacheBytes), memlimit.Bytes())}
 	d.dropIn = replacesPlainMember(c)
 	if err := d.checkMounted(); err != nil && !c.Bootstrap.Restore { // a restore may follow the loss of the volume
 		return nil, err

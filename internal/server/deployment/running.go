@@ -76,7 +76,7 @@ func (h *Host) round(ctx context.Context, started time.Time) (step, error) {
 		return step{}, nil
 	}
 	v := h.view(ctx, members)
-	patience := h.Env.Now().Add(-strandedElections * h.Config.Raft.Election)
+	patience := h.Env.Now().Add(-strandedElections * time.Duration(h.Config.Raft.Election))
 	v.stranded = raft.Leader == 0 && raft.Applied >= raft.Committed && started.Before(patience) && raft.NoLeaderSince.Before(patience)
 	peers, own := h.survey(ctx, entries)
 	if err := h.refuseCopy(own); err != nil {

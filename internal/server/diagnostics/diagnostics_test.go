@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
@@ -60,7 +61,7 @@ func TestOnlyListedSettingsShowTheirText(t *testing.T) {
 			t.Errorf("%s = %v, want it hidden", name, settings[name])
 		}
 	}
-	if got := settings["limits.quota-bytes"]; got != int64(42) {
+	if got := settings["limits.quota-bytes"]; got != userfile.Size(42) {
 		t.Errorf("limits.quota-bytes = %v, want 42", got)
 	}
 	for _, name := range strings.Fields(shownSettings) {

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 const hidden = "(set, not shown)"
@@ -53,7 +54,7 @@ func addSettings(settings map[string]any, parent string, section reflect.Value) 
 		switch value := v.Interface(); {
 		case v.Kind() == reflect.Struct:
 			addSettings(settings, name+".", v)
-		case v.Type() == reflect.TypeFor[time.Duration]():
+		case v.Type() == reflect.TypeFor[time.Duration](), v.Type() == reflect.TypeFor[userfile.Duration]():
 			settings[name] = time.Duration(v.Int()).String()
 		case v.Kind() == reflect.Bool, v.CanInt(), v.CanUint(), v.CanFloat():
 			settings[name] = value

@@ -66,7 +66,7 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 	if free, err := s.Free(); err == nil && free < member.ReserveOf(s.Config) {
 		return errDiskFull.WithHint("%d bytes are free, but a member needs %d to accept writes: free up disk space", free, member.ReserveOf(s.Config))
 	}
-	if quota := (core.Limits{QuotaBytes: s.Config.Limits.QuotaBytes}).Quota(); quota >= 0 && s.size() >= quota {
+	if quota := (core.Limits{QuotaBytes: int64(s.Config.Limits.QuotaBytes)}).Quota(); quota >= 0 && s.size() >= quota {
 		return errOverQuota.WithHint("the copy uses %d bytes: raise limits.quota-bytes in the standby's configuration", s.size())
 	}
 	if _, err := s.serverIdentity(nil); err != nil && !errors.Is(err, ErrNoCopy) {

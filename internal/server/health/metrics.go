@@ -196,7 +196,7 @@ func (w MetricWriter) write(t prometheus.ValueType, name, help string, v float64
 
 // Machine returns the member's state machine, instrumented with metrics and traces.
 func (m *Monitor) Machine() replica.Machine {
-	return timedMachine{m.Core, m.Config.Checks.WarnApply, m.Log, m.metrics, m.Tracer}
+	return timedMachine{m.Core, time.Duration(m.Config.Checks.WarnApply), m.Log, m.metrics, m.Tracer}
 }
 
 // timedMachine measures how long applying entries takes, and logs slow calls.

@@ -7,6 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -64,7 +65,7 @@ func TestProblemsOfSpace(t *testing.T) {
 func TestReserve(t *testing.T) {
 	t.Parallel()
 	c := config.Server()
-	for set, want := range map[int64]int64{0: 128 << 20, 5: 5, -1: -1} {
+	for set, want := range map[userfile.Size]int64{0: 128 << 20, 5: 5, -1: -1} {
 		if c.Limits.ReserveBytes = set; member.ReserveOf(c) != want {
 			t.Errorf("%d: %d, want %d", set, member.ReserveOf(c), want)
 		}

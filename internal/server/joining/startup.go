@@ -36,7 +36,7 @@ type Startup struct {
 func (s *Startup) Join() error {
 	serving, published, lastLogged := false, false, ""
 	stored := s.Replica.Status().Committed
-	start, timeout := s.Env.Now(), 5*time.Second+2*s.Config.Raft.Election
+	start, timeout := s.Env.Now(), 5*time.Second+2*time.Duration(s.Config.Raft.Election)
 	for {
 		began := s.Env.Now()
 		err := s.step(&published, timeout)
@@ -44,7 +44,7 @@ func (s *Startup) Join() error {
 			return context.Cause(s.Life.Ctx)
 		}
 		waited := s.Env.Now().Sub(start)
-		late := waited > 5*s.Config.Raft.Election
+		late := waited > 5*time.Duration(s.Config.Raft.Election)
 		raft := s.Replica.Status()
 		replayed := raft.Applied >= stored || raft.Stalled // until then, a client's watch would be canceled
 		if !serving && (err == nil || late && raft.Applied > 0 && replayed) {

@@ -110,5 +110,5 @@ func UniqueNames(members []state.Member) (names []string) {
 // ReserveOf returns the free disk space below which a member with this configuration raises
 // NOSPACE. A negative value disables the check.
 func ReserveOf(c *config.Config) int64 {
-	return core.Limits{ReserveBytes: c.Limits.ReserveBytes}.Reserve()
+	return core.Limits{ReserveBytes: int64(c.Limits.ReserveBytes)}.Reserve()
 }

@@ -88,7 +88,7 @@ func (d *Agent) configured() bool {
 func (d *Agent) ServeAgents(rpc net.Listener) {
 	s := agentapi.NewServer(agentapi.ServerOptions{
 		Directory: oneDatacenter{d.Core.Directory(), d.Core}, Principal: discovery.PrincipalOf, Caller: authn.CallerOf, Answers: d.Env.Answers, Identify: d.Core.Identify, Approve: d.approve,
-		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log, WarnAfter: cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond),
+		Contact: d.Authority.AgentContacts.Note, Keyring: d.Keys, Log: d.Log, WarnAfter: cmp.Or(time.Duration(d.Config.Checks.WarnUnary), time.Nanosecond),
 	})
 	d.Life.WatchGate(listeners.IgnoreClosed(s.Serve(d.Life.Ctx, rpc)))
 }
@@ -201,7 +201,7 @@ func (d *Agent) open(ctx context.Context, id, host string, gossip *agent.GossipO
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.Core.CheckTrust, Refused: d.Core.RecordRefusal, Approve: d.approve,
 			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.Core.Copies, nil }, site.Datacenter, d.Life.Log)},
 	}
-	o.API.WarnAfter = cmp.Or(d.Config.Checks.WarnUnary, time.Nanosecond)
+	o.API.WarnAfter = cmp.Or(time.Duration(d.Config.Checks.WarnUnary), time.Nanosecond)
 	o.Binder.Sockets = nil // the socket options apply only to etcd's ports
 	if gossip != nil {
 		gossip.Tags["dc"] = site.Datacenter

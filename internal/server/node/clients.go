@@ -67,8 +67,8 @@ func (n *Node) bindClients(ctx context.Context, admin http.Handler) error {
 		Core: n.Core, Principal: authn.PrincipalFromContext, Reader: listeners.ReaderOf, Budget: n.Env.Answers, Turns: n.Env.Turns, Report: f.report, Logger: n.Log, Now: n.Env.Now, Opened: f.opened,
 		NotServingOnDefrag: c.Gates.NotServingOnDefrag, SlowDisk: n.Health.SlowDisk,
 		MaxRequestBytes: int(c.Limits.MaxRequestBytes), MaxTxnOps: int(c.Limits.MaxTxnOps), MaxConcurrentStreams: c.Limits.MaxConcurrentStreams,
-		KeepaliveMinTime: c.Keepalive.MinTime, KeepaliveInterval: c.Keepalive.Interval, KeepaliveTimeout: c.Keepalive.Timeout,
-		WarnAfter: warnAfter(c.Checks.WarnUnary), DetailedMetrics: c.Web.MetricsLevel == "extensive",
+		KeepaliveMinTime: time.Duration(c.Keepalive.MinTime), KeepaliveInterval: time.Duration(c.Keepalive.Interval), KeepaliveTimeout: time.Duration(c.Keepalive.Timeout),
+		WarnAfter: warnAfter(time.Duration(c.Checks.WarnUnary)), DetailedMetrics: c.Web.MetricsLevel == "extensive",
 	}
 	if n.Tracer != nil {
 		o.Tracer = n.Tracer

@@ -30,17 +30,17 @@ func (n *Node) coreOptions(m *state.Machine) (core.Options, error) {
 		OpenState: func(e *storage.Engine) (*state.Machine, error) { return n.OpenMachine(e, n.stateOptions) },
 		Member:    n.MemberID(), Boot: boot, Clock: n.Env.Now, Rand: n.Env.Rand, Logger: n.Log, Audit: n.Record,
 		Limits: core.Limits{
-			RequestBytes: int64(c.Limits.MaxRequestBytes), TxnOps: int(c.Limits.MaxTxnOps), QuotaBytes: c.Limits.QuotaBytes,
-			CatalogBytes: memlimit.Bytes() / 4, ReserveBytes: c.Limits.ReserveBytes, MaxLearners: learners(c.Raft.MaxLearners),
+			RequestBytes: int64(c.Limits.MaxRequestBytes), TxnOps: int(c.Limits.MaxTxnOps), QuotaBytes: int64(c.Limits.QuotaBytes),
+			CatalogBytes: memlimit.Bytes() / 4, ReserveBytes: int64(c.Limits.ReserveBytes), MaxLearners: learners(c.Raft.MaxLearners),
 		},
 		FreeDisk: n.Free, DiskSize: n.Size, AuditPrefixes: prefixes(c.Audit.Prefixes),
-		Election: c.Raft.Election, StaleTrust: c.TLS.StaleTrust,
+		Election: time.Duration(c.Raft.Election), StaleTrust: time.Duration(c.TLS.StaleTrust),
 		ClusterToken: n.Info.Token, NoStrictReconfig: !c.Raft.StrictReconfig,
 		AuthToken: c.Auth.Token, ReadFile: member.ReadFile, TokenTTL: time.Duration(c.Auth.TokenTTL) * time.Second, BcryptCost: int(c.Auth.BcryptCost),
-		ProgressInterval: c.Watch.ProgressInterval, CheckpointInterval: checkpointInterval, CorruptInterval: c.Checks.CorruptCheckInterval,
+		ProgressInterval: time.Duration(c.Watch.ProgressInterval), CheckpointInterval: checkpointInterval, CorruptInterval: time.Duration(c.Checks.CorruptCheckInterval),
 		Compaction:      core.AutoCompaction{Period: period, Revisions: revisions, OnDemand: c.CompactsOnDemand()},
 		ClearQuotaAlarm: c.Mode == config.ModeServer,
-		SweepRows:       int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
+		SweepRows:       int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: time.Duration(c.Compaction.SleepInterval),
 		OnRevoked: n.CloseRevoked, DelayRefusals: true, Caller: authn.CallerFromContext,
 	}
 	if c.Consul != nil {

@@ -86,7 +86,7 @@ func (n *Node) openCore(context.Context) error {
 		return err
 	}
 	n.recovery.Core, n.Succession = n.Core, failover.Succession{Runtime: n.Runtime(), Core: n.Core, Data: n.Data, Left: n.Left}
-	if limit := n.Config.TLS.StaleTrust; limit > 0 {
+	if limit := time.Duration(n.Config.TLS.StaleTrust); limit > 0 {
 		s := staleTrust{Runtime: n.Runtime(), Core: n.Core, Registry: n.Registry, limit: limit}
 		n.background(s.confirm, s.cut)
 	}
@@ -122,7 +122,7 @@ func (n *Node) openReplica(context.Context) error {
 	o := replica.Options{
 		Machine: n.Health.Machine(), Source: n.Core, Stamp: core.Stamp(n.Env.Now),
 		Clock: clock{n.Env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.Log,
-		NextTick: n.Life.Grid.Next, Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
+		NextTick: n.Life.Grid.Next, Tick: time.Duration(c.Raft.Heartbeat), ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
 		Dial: n.addresses.Dial, Anchored: n.addresses.Anchored, Listener: n.peers.Joint, Identify: n.peers.Identify, Permit: permitCall, OnForeignPeer: n.NoteForeignPeer,
 		Repairs: true, StateCorrupt: n.Stateless, Compose: n.Core.Pins.Compose, OnSync: n.Health.ObserveSync,
 		EarlyElections: n.Core.EarlyElections, OnLeader: n.Core.LeaderChanged,

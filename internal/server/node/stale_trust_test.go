@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -60,7 +61,7 @@ func TestStaleTrust(t *testing.T) {
 	t.Parallel()
 	m, other := inprocess.NewServer(t, "one"), inprocess.NewServer(t, "two")
 	base, consul := m.Config.Listen.Client[0].String(), "https://"+inprocess.Address(t)
-	m.Config.TLS.StaleTrust, m.Config.Listen.Consul = 3*time.Second, config.MustURLs(consul)
+	m.Config.TLS.StaleTrust, m.Config.Listen.Consul = userfile.Duration(3*time.Second), config.MustURLs(consul)
 	m.Start()
 	cl := m.Client()
 	inprocess.Put(t, cl, "k", "v")
@@ -119,7 +120,7 @@ func TestStaleTrust(t *testing.T) {
 	m.Launch()
 	refused[0].answers(t, value)
 	m.Stop()
-	m.Config.TLS.StaleTrust = time.Hour
+	m.Config.TLS.StaleTrust = userfile.Duration(time.Hour)
 	m.Launch()
 	refused[0].answers(t, "no leader")
 	other.Start()

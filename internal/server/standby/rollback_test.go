@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/layout"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/failover"
 	"holdfast.dev/holdfast/internal/server/member"
@@ -80,7 +81,7 @@ func TestClusterDropsRollbackAfterWithdrawWait(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a")
-	a.Config.Raft.Election = 20 * time.Second // other requests then wait longer than WithdrawWait
+	a.Config.Raft.Election = userfile.Duration(20 * time.Second) // other requests then wait longer than WithdrawWait
 	follower := newHost(t, "follower").join(a.serve())
 	const name = " (cluster 01)"
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: name}))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/server/member"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -33,7 +34,7 @@ func Address(t testing.TB) string {
 func newMember(t testing.TB, name string, c *config.Config) *Member {
 	t.Helper()
 	m := &Member{T: t, Config: c, Env: member.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name), LogLevel: slog.LevelDebug}
-	c.Name, c.DataDir, c.Raft.Heartbeat = name, filepath.Join(m.Dir, "data"), heartbeat
+	c.Name, c.DataDir, c.Raft.Heartbeat = name, filepath.Join(m.Dir, "data"), userfile.Duration(heartbeat)
 	m.Env.FS, m.Env.SegmentBytes = unsyncedFS{m.Env.FS}, segmentBytes
 	m.Env.UserConfigDir, m.Env.ServiceSocket, m.Env.TPM = "", "", ""
 	m.resetLog()

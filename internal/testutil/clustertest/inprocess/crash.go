@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // DiskDataDir is the data directory of every member that has a Disk.
@@ -28,7 +29,7 @@ func NewCrashable(t testing.TB, size int) []*Member {
 	for i, m := range members {
 		c := m.Config
 		c.DataDir, c.Seal.KEK = DiskDataDir, "file:"+filepath.Join(m.Dir, "kek")
-		c.Raft.Heartbeat, c.Raft.Election = 20*time.Millisecond, 200*time.Millisecond
+		c.Raft.Heartbeat, c.Raft.Election = userfile.Duration(20*time.Millisecond), userfile.Duration(200*time.Millisecond)
 		c.Auth.BcryptCost = 4 // at the default cost, hashing a password is most of the work of a start
 		m.Relay = relays[i]
 		m.useDisk(NewDisk())
