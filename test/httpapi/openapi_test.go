@@ -1,10 +1,8 @@
 package httpapi
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -15,10 +13,11 @@ import (
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -197,9 +196,7 @@ func TestOpenAPIPage(t *testing.T) {
 		"securitySchemes": object{"token": object{"type": "http", "scheme": "bearer", "description": "An etcd auth token or a Consul ACL token."}},
 	}}))
 	compact("", &document)
-	out := bytes.NewBufferString(openAPIHead)
-	encoder := yaml.NewEncoder(out)
-	encoder.SetIndent(2)
-	testkit.Check(t, errors.Join(encoder.Encode(&document), encoder.Close()))
-	checkPage(t, "openapi.yaml", out.String())
+	text, err := userfile.FormatYAML(&document)
+	testkit.Check(t, err)
+	checkPage(t, "openapi.yaml", openAPIHead+string(text))
 }

@@ -17,7 +17,7 @@ import (
 	"os"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"holdfast.dev/holdfast/internal/base/autopilot"
 	"holdfast.dev/holdfast/internal/base/userfile"

@@ -1,9 +1,9 @@
 // Package userfile reads and parses the files, pipes and values that users supply.
 //
-// It enforces limits on size and nesting; handles byte-order marks, UTF-16 and line endings;
-// expands ~ in paths; parses sizes and durations; and decodes YAML and JSON with errors that give
-// the line, the key and a suggested fix. It does not interpret settings, parse PEM (see package
-// pemfile), or read files that only Holdfast writes.
+// Libraries decode UTF-16, YAML and JSON. This package adds limits on size and nesting, refuses what
+// a library would silently change, and gives errors their line and key. It also converts line
+// endings, expands ~ in paths, and parses sizes and durations. It does not interpret settings, parse
+// PEM (see package pemfile), or read files that only Holdfast writes.
 //
 // Input is never silently dropped, truncated or rounded. ReadFile, Read and Open return the bytes
 // unmodified. Errors may quote a key but never a value from a file, because the value may be a

@@ -41,7 +41,7 @@ func wide(text string, big bool) string {
 func FuzzInput(f *testing.F) {
 	for _, seed := range []string{
 		"name: a\r\nwait: 1d12h\r\nttl: 5m\r\nlimits: {quota-bytes: 1.5GiB}\r\nlist: [a, b]\r\n",
-		"labels: &l {a: b}\nlimits: {<<: [*l]}\n---\na: &a [*a]\n", "count: 010", "quota_bytes: 1", "name: *x", "\tname: a",
+		"labels: &l {a: b}\nlimits: {<<: [*l]}\n---\na: &a [*a]\n", "count: 010", "quota_bytes: 1", "name: *x", "name: 'a'#b", "\tname: a",
 		`{"name": "a", "Name": "b", "value": "YQ==", "list": [1], "other": {}}`, `{"count": 300}`, `{"a": 1,}`,
 		wide("\ufeffname: \U0001f511\r\n", false), wide("name: a", true), "\xff\xfe\x00\xd8", "\ufeffa\rb",
 		"8GiB", "0x10", "1e3kB", "-1.5d", "106752d", "010.0.0.1", strings.Repeat("[", 200),
@@ -58,9 +58,10 @@ func FuzzInput(f *testing.F) {
 			}
 			_, _ = io.Copy(io.Discard, TextStream(bytes.NewReader(data)))
 			_, _ = CheckJSON(data)
+			_, _ = ForeignYAML(data)
 			_, jsonErr := DecodeJSON(data, new(settings))
 			for _, err := range []error{jsonErr, DecodeYAML(data, new(settings))} {
-				if err != nil && (strings.Contains(err.Error(), "cannot unmarshal") || strings.Contains(err.Error(), "userfile.")) && !bytes.Contains(data, []byte("userfile")) && !bytes.Contains(data, []byte("unmarshal")) {
+				if err != nil && (strings.Contains(err.Error(), "cannot unmarshal") || strings.Contains(err.Error(), "cannot construct") || strings.Contains(err.Error(), "userfile.")) && !bytes.Contains(data, []byte("userfile")) && !bytes.Contains(data, []byte("unmarshal")) {
 					t.Errorf("an error with a Go type: %v", err)
 				}
 			}

@@ -1,6 +1,7 @@
 package userfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"reflect"
@@ -23,7 +24,7 @@ type Nesting struct {
 // Add counts one value at the given nesting depth.
 func (n *Nesting) Add(line, depth int) error {
 	if depth > maxDepth {
-		return tooDeep(fmt.Sprint("line ", line))
+		return tooDeep(line)
 	}
 	if n.values++; n.values > maxValues {
 		return fmt.Errorf("line %d: %w: more than %d values; split the file", line, ErrTooLarge, maxValues)
@@ -31,8 +32,8 @@ func (n *Nesting) Add(line, depth int) error {
 	return nil
 }
 
-func tooDeep(line string) error {
-	return fmt.Errorf("%s: the nesting is %w: the limit is %d levels; check for unclosed brackets", line, ErrTooLarge, maxDepth)
+func tooDeep(line int) error {
+	return fmt.Errorf("line %d: the nesting is %w: the limit is %d levels; check for unclosed brackets", line, ErrTooLarge, maxDepth)
 }
 
 var errRepeated = errors.New("the key is specified twice; remove the duplicate")
@@ -97,25 +98,19 @@ func Expected(t reflect.Type) string {
 
 // field describes a struct field and the key that sets it.
 type field struct {
-	name string
-	typ  reflect.Type
-	unit string
+	key string
+	typ reflect.Type
 }
 
 // fieldsOf returns the fields that YAML can set in a struct.
 func fieldsOf(t reflect.Type) (fields []field) {
-	for i := range t.NumField() {
-		f := t.Field(i)
-		name, options, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-		inline := strings.Contains(options, "inline")
+	for f := range t.Fields() {
+		key, options, _ := strings.Cut(f.Tag.Get("yaml"), ",")
 		switch {
-		case inline && concrete(f.Type).Kind() == reflect.Struct:
+		case strings.Contains(options, "inline") && concrete(f.Type).Kind() == reflect.Struct:
 			fields = append(fields, fieldsOf(concrete(f.Type))...)
-		case name == "-" || !f.IsExported():
-		case name == "":
-			fields = append(fields, field{strings.ToLower(f.Name), f.Type, f.Tag.Get("unit")})
-		default:
-			fields = append(fields, field{name, f.Type, f.Tag.Get("unit")})
+		case key != "-" && f.IsExported():
+			fields = append(fields, field{cmp.Or(key, strings.ToLower(f.Name)), f.Type})
 		}
 	}
 	return fields

@@ -164,8 +164,8 @@ func TestDecodeYAML(t *testing.T) {
 		"name: a\n---\nname: b\n":               "line 3: more than one YAML document",
 		"name: a\nname: b\n":                    "line 2: name: the key is specified twice",
 		"limits:\n  quota-bytes: 1.5\n":         "line 2: limits.quota-bytes: the size is not a whole number",
-		"limits:\n  quota_bytes: 1\n":           "line 2: field limits.quota_bytes is not known: use quota-bytes",
-		"limits.quota-bytes: 1\n":               "use quota-bytes, indented under limits",
+		"limits:\n  quota_bytes: 1\n":           "line 2: field limits.quota_bytes is not known: valid keys are quota-bytes",
+		"limits.quota-bytes: 1\n":               "line 1: field limits.quota-bytes is not known: valid keys are name, on,",
 		"count: 256":                            "line 1: count: expected a whole number between 0 and 255",
 		"count: 2.5":                            "count: expected a whole number",
 		"count: 010":                            "count: a leading zero",
@@ -181,6 +181,23 @@ func TestDecodeYAML(t *testing.T) {
 		"limits:\n\tquota-bytes: 1":             "line 2: found character that cannot start any token: indent with spaces",
 		"on: true\nname: caf\xe9":               "line 2: invalid UTF-8",
 		"\"\\e[2J\": 1":                         `line 1: field "\x1b[2J" is not known`,
+		"name: !!int SECRET":                    "line 1: name: YAML parses a word",
+		"name: \"SECRET\non: true\n":            "from line 1",
+		"name: \"a\"#SECRET":                    "line 1: found a comment without preceding whitespace",
+		"list: [a, fd00::]":                     "line 1: list[1]: expected text; put quotes around text that contains a colon",
+		"labels:\n  : a":                        "line 2: the key before the colon is missing",
+		"name: &k a\nlabels: {a: b, *k : c}":    "labels.a: the key is specified twice",
+		"name: &v SECRET\non: *v":               "line 1: on: expected true or false",
+		"name:\n  other: SECRET":                "line 2: name: expected text",
+		"wait: [SECRET]":                        "line 1: wait: expected a single value",
+		"on: <<":                                "on: expected true or false",
+		"count: 1.00000000000000000001":         "count: expected a whole number",
+		"count: 1e30":                           "count: the number is too large",
+		"ttl: -5s":                              "ttl: expected whole seconds",
+		"ttl: 010":                              "ttl: a leading zero",
+		"other: 1\non: SECRET":                  "line 2: on: expected true or false",
+		"on: true\nname: a\x1b":                 "line 2: invalid UTF-8 or a control character",
+		strings.Repeat("name: a\n", 100_000):    "name: the key is specified twice",
 		"list: &a [*a]":                         "aliases",
 		bomb:                                    "the document is too large when its aliases are expanded",
 		strings.Repeat("[", 20000):              "the nesting is too large",
@@ -267,10 +284,34 @@ func TestErrorShowsANoBreakSpace(t *testing.T) {
 	}
 }
 
-// Version 4 of the YAML library reads these items as mappings, and rejects the comment.
-func TestYAMLThatEarlierReleasesAccept(t *testing.T) {
-	var got struct{ List []string }
-	if err := DecodeYAML([]byte("list: [jobs:, fd00::]# comment\n"), &got); err != nil || strings.Join(got.List, " ") != "jobs: fd00::" {
-		t.Errorf("got %q, %v; want the items jobs: and fd00::", got.List, err)
+func TestYAMLKeepsWhatTheLibraryWouldDrop(t *testing.T) {
+	t.Parallel()
+	var got settings
+	err := DecodeYAML([]byte("count: '5'\nlabels: {null: a, b: <<}\nlist: ['jobs:', 'fd00::']\n"), &got)
+	if want := "5 map[b:<< null:a] [jobs: fd00::]"; err != nil || fmt.Sprint(got.Count, got.Labels, got.List) != want {
+		t.Errorf("got %v, %v; want %s", got, err, want)
+	}
+}
+
+func TestForeignYAMLAcceptsCommentsWithoutASpace(t *testing.T) {
+	t.Parallel()
+	docs, err := ForeignYAML([]byte("# caf\u00e9\r\nname: \"\u00e9#\U0001f511\"#one\r\n\r\nlist: [a]#two\r\n"))
+	if err != nil || len(docs) != 1 {
+		t.Fatalf("got %d documents, %v; want one", len(docs), err)
+	}
+	if _, name := Locate(docs[0], "name"); name.Value != "\u00e9#\U0001f511" {
+		t.Errorf("the name has changed to %q", name.Value)
+	}
+	if at, _ := Locate(docs[0], "list"); at.Line != 4 {
+		t.Errorf("the list is on line %d, want 4", at.Line)
+	}
+}
+
+func TestFormatYAMLDoesNotWrap(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("word ", 30) + "end"
+	got, err := FormatYAML(map[string][]string{"list": {long}})
+	if want := "list:\n  - " + long + "\n"; err != nil || string(got) != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }

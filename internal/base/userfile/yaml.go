@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
-	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v4/plugin/loaderlimits"
 )
 
 // YAML parses data and returns the root node of each nonempty document. The limits on depth and
@@ -20,18 +19,42 @@ func YAML(data []byte) ([]*yaml.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkCharacters(text); err != nil {
+	if err := estimateValues(text); err != nil {
 		return nil, err
 	}
+
+	// The library keeps only the text of a limit's error.
+	deep := false
+	limits := loaderlimits.New(loaderlimits.DepthFunc(func(depth int, _ *loaderlimits.DepthContext) error {
+		deep = depth > maxDepth+1
+		if deep {
+			return ErrTooLarge
+		}
+		return nil
+	}))
+	loader, err := yaml.NewLoader(bytes.NewReader(text), yaml.WithPlugin(limits))
+	if err != nil {
+		return nil, err
+	}
+
 	var docs []*yaml.Node
 	var size expansion
-	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
+	for {
 		var doc yaml.Node
-		if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
-			return docs, nil
-		} else if err != nil {
-			return docs, syntaxError(text, err)
+		err := loader.Load(&doc)
+		if e, ok := errors.AsType[*yaml.LoadError](err); ok {
+			if deep {
+				return nil, tooDeep(e.Mark.Line)
+			}
+			return docs, &syntaxError{text, e}
 		}
+		if errors.Is(err, io.EOF) {
+			return docs, nil
+		}
+		if err != nil {
+			return docs, err
+		}
+
 		for _, top := range doc.Content {
 			if err := size.add(top, 0); err != nil {
 				return nil, err
@@ -43,21 +66,42 @@ func YAML(data []byte) ([]*yaml.Node, error) {
 	}
 }
 
-// checkCharacters detects invalid characters, which the parser would report without a line number.
-// It also limits the estimated number of values, because the parser uses about 200 bytes for each.
-func checkCharacters(text []byte) error {
+// ForeignYAML is like YAML, for the files of etcd, Kubernetes, Helm and Docker. Their parsers also
+// accept a comment without a space before it, as in "text"#comment.
+func ForeignYAML(data []byte) ([]*yaml.Node, error) {
+	const most = 100 // each such comment costs another pass
+	docs, err := YAML(data)
+	for range most {
+		e, ok := errors.AsType[*syntaxError](err)
+		if !ok || e.cause.Message != "found a comment without preceding whitespace" {
+			break
+		}
+
+		text := []rune(string(e.text))
+		at := e.cause.Mark.Index
+		if at >= len(text) || text[at] != '#' {
+			break
+		}
+		docs, err = YAML([]byte(string(slices.Insert(text, at, ' '))))
+	}
+	return docs, err
+}
+
+// FormatYAML returns v as YAML for users to read and edit. It does not wrap long lines.
+func FormatYAML(v any) ([]byte, error) {
+	return yaml.Dump(v, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+}
+
+// estimateValues applies the limit on values before parsing, because the library has no such limit
+// and uses about 200 bytes for each value.
+func estimateValues(text []byte) error {
 	var size Nesting
 	number := 0
 	for line := range bytes.Lines(text) {
 		number++
-		if !utf8.Valid(line) {
-			return fmt.Errorf("line %d: invalid UTF-8; save the file as UTF-8", number)
-		}
 		comment := bytes.HasPrefix(bytes.TrimSpace(line), []byte("#"))
 		for i, c := range line {
 			switch {
-			case c < ' ' && c != '\t' && c != '\n' && c != '\r', c == 0x7f:
-				return fmt.Errorf("line %d: a control character is not allowed; remove it", number)
 			case comment && c != ',':
 			case c == ',', c == '[', c == '{', (c == '-' || c == ':' || c == '?') && i+1 < len(line) && line[i+1] <= ' ':
 				if err := size.Add(number, 0); err != nil {
@@ -69,36 +113,31 @@ func checkCharacters(text []byte) error {
 	return nil
 }
 
-// syntaxError adds a suggested fix to a parser error.
-func syntaxError(text []byte, err error) error {
-	message := strings.TrimPrefix(err.Error(), "yaml: ")
-	if rest, ok := strings.CutPrefix(message, "unknown anchor '"); ok {
-		name, _, _ := strings.Cut(rest, "'")
-		return fmt.Errorf("line %d: an alias has no matching anchor; put quotes around a value that begins with *", lineAt(text, bytes.Index(text, []byte("*"+name))))
-	}
-	if strings.Contains(message, "control characters") {
-		at := bytes.IndexFunc(text, func(c rune) bool { return c >= 0x80 && c < 0xa0 && c != 0x85 || c == 0xfffe || c == 0xffff })
-		return fmt.Errorf("line %d: a control character is not allowed; remove it", lineAt(text, at))
-	}
-	if !strings.HasPrefix(message, "line ") {
-		message = "line 1: " + message // the parser omits the line number for the first line
-	}
-	advice := "check the indentation, quotes and brackets in this line and the next"
-	switch {
-	case strings.Contains(message, "exceeded max depth"):
-		line, _, _ := strings.Cut(message, ":")
-		return tooDeep(line)
-	case strings.Contains(message, "tab character"), strings.Contains(message, "cannot start any token") && bytes.Contains(text, []byte("\t")):
-		advice = "indent with spaces, not with tabs"
-	case strings.Contains(message, "cannot start any token"):
-		advice = "put quotes around a value that begins with @, % or `"
-	case strings.Contains(message, "escape"), strings.Contains(message, "hexdecimal"):
-		advice = "put single quotes around a value that contains a backslash"
-	}
-	return fmt.Errorf("%s: %s", message, advice)
+// syntaxError is the library's error for a text that it cannot parse.
+type syntaxError struct {
+	text  []byte
+	cause *yaml.LoadError
 }
 
-// expansion measures documents with their aliases expanded.
+func (e *syntaxError) Error() string {
+	at := e.cause.Mark
+	switch e.cause.Stage {
+	case yaml.ReaderStage: // has only an offset
+		return fmt.Sprintf("line %d: invalid UTF-8 or a control character; save the file as plain text in UTF-8", lineAt(e.text, at.Index))
+	case yaml.ComposerStage: // the library's message quotes the value
+		return fmt.Sprintf("line %d: an alias has no matching anchor; put quotes around a value that begins with *", at.Line)
+	}
+
+	// The cause of a missing quote, colon or bracket is where the construct begins.
+	message := e.cause.Message
+	if start := e.cause.ContextMark.Line; start > 0 && start != at.Line {
+		message += fmt.Sprintf(" %s from line %d", e.cause.ContextMsg, start)
+	}
+	return fmt.Sprintf("line %d: %s: indent with spaces, close all quotes and brackets, and put single quotes around a value with special characters", at.Line, message)
+}
+
+// expansion measures documents with their aliases expanded. The library limits aliases only when it
+// decodes into Go values, and does not count their bytes.
 type expansion struct {
 	Nesting
 	bytes int
@@ -162,6 +201,8 @@ func mergeInto(entries []Entry, index map[string]int, mapping *yaml.Node, inner 
 		switch {
 		case e.Key.Kind != yaml.ScalarNode:
 			return nil, fmt.Errorf("line %d: a key must be plain text; replace any {{ }} template placeholder, or put quotes around it", e.Key.Line)
+		case IsNull(e.Key) && e.Key.Value == "": // a template produces this for an unset variable
+			return nil, fmt.Errorf("line %d: the key before the colon is missing", e.Key.Line)
 		case e.Key.ShortTag() == "!!merge" && e.Value.Kind == yaml.SequenceNode:
 			merged = append(merged, e.Value.Content...)
 		case e.Key.ShortTag() == "!!merge":

@@ -1,7 +1,6 @@
 package applycmd
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -236,14 +234,16 @@ func (o *options) printState(cmd *cobra.Command) error {
 	}
 	f := s.export()
 	printItems(cmd.ErrOrStderr(), "note: not exported:", s.undeclared(f))
-	var text bytes.Buffer
-	var tree map[string]any
-	enc := yaml.NewEncoder(&text)
-	enc.SetIndent(2)
-	if err := errors.Join(enc.Encode(f), enc.Close(), userfile.DecodeYAML(text.Bytes(), &tree)); err != nil {
+
+	text, err := userfile.FormatYAML(f)
+	if err != nil {
 		return err
 	}
-	return cmdutil.PrintResult(cmd, tree, "%s", &text)
+	var tree map[string]any
+	if err := userfile.DecodeYAML(text, &tree); err != nil {
+		return err
+	}
+	return cmdutil.PrintResult(cmd, tree, "%s", text)
 }
 
 const (

@@ -237,7 +237,7 @@ func (o *initFlags) existing(name string) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	docs, err := userfile.YAML(data)
+	docs, err := userfile.ForeignYAML(data)
 	for _, doc := range docs {
 		err = cmp.Or(err, doc.Decode(&values)) // the chart checks the other values
 	}

@@ -1,7 +1,6 @@
 package pkicmd
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
 
 	"holdfast.dev/holdfast/internal/api"
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -110,13 +108,11 @@ func printPolicy(w io.Writer, output string, i *pkitypes.Info) error {
 	if output == "json" {
 		return cmdutil.PrintJSON(w, i.Policy)
 	}
-	var b bytes.Buffer
-	enc := yaml.NewEncoder(&b)
-	enc.SetIndent(2)
-	if err := enc.Encode(i.Policy); err != nil {
+	text, err := userfile.FormatYAML(i.Policy)
+	if err != nil {
 		return err
 	}
-	_, err := b.WriteTo(w)
+	_, err = w.Write(text)
 	return err
 }
 

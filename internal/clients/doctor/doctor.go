@@ -28,7 +28,7 @@ import (
 	"time"
 	"unicode"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 )

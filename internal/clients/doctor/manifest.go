@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
@@ -56,7 +56,7 @@ const notRendered = "this is a template ({{ … }}); render it first, for exampl
 
 // documents parses YAML or JSON documents, and resolves aliases and merge keys.
 func documents(data []byte) ([]*yaml.Node, error) {
-	docs, err := userfile.YAML(data)
+	docs, err := userfile.ForeignYAML(data)
 	done := map[*yaml.Node]bool{}
 	var resolve func(n *yaml.Node) *yaml.Node
 	resolve = func(n *yaml.Node) *yaml.Node {

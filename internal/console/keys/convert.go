@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // The conversions keep the order of keys and the digits of numbers, and fail rather than change a value.
@@ -19,7 +19,7 @@ var needsQuotes = regexp.MustCompile(`(?i)^([^\pL/]|(y|n|yes|no|on|off|true|fals
 // yamlNumber matches the numbers of YAML 1.2. The parser takes those that overflow for strings.
 var yamlNumber = regexp.MustCompile(`^(0x[\da-fA-F]+|0o[0-7]+|[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?)$`)
 
-// bareTag matches the tag "!", which makes a scalar a string. The parser drops it.
+// bareTag matches the tag "!", which makes a scalar a string. The node's style does not show it.
 var bareTag = regexp.MustCompile(`(^|[\s\[{,:])!(<!>|\s|$)`)
 
 // toYAML converts the next value of valid JSON, or returns nil.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/console/web"
@@ -148,10 +148,8 @@ func (d document) render(format string, limit int) (text string, more bool) {
 			text = b.String()
 		}
 	case format == asYAML && d.yaml != nil:
-		var b strings.Builder
-		enc := yaml.NewEncoder(&b)
-		if enc.SetIndent(2); enc.Encode(d.yaml) == nil && enc.Close() == nil {
-			text = b.String()
+		if b, err := userfile.FormatYAML(d.yaml); err == nil {
+			text = string(b)
 		}
 	}
 	return web.Truncate(text, limit), len(text) > limit

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
@@ -37,7 +37,7 @@ func (p *parser) readFile(data []byte) error {
 	if err != nil {
 		return err
 	}
-	docs, err := userfile.YAML(data)
+	docs, err := userfile.ForeignYAML(data)
 	if err == nil && (len(docs) == 0 || docs[0].Kind == yaml.MappingNode && len(docs[0].Content) == 0) {
 		p.note(slog.LevelWarn, "the configuration file is empty, so the defaults apply", slog.String("path", p.file))
 	}

@@ -152,14 +152,15 @@ func TestFilesThatEtcdTakes(t *testing.T) {
 		holds func(c *config.Config) bool
 		says  string
 	}{
-		"name: n1\nnonsense: 1":                                               {named, `unknown key "nonsense"`},
-		"name: n1\nclient-transport-security: {x: 1}":                         {named, `unknown key "client-transport-security.x"`},
-		"name: n1\npeer_transport_security: {x: 1}":                           {named, `did you mean "peer-transport-security"?`},
-		"name: n0\nname: n1":                                                  {named, "given twice"},
-		"Name: n1":                                                            {named, ""},
-		"name: n1\nversion: true\nconfig-file: x":                             {named, `unknown key "version"`},
-		"name: n1\n---\nname: n2":                                             {named, "only the first YAML document"},
-		"x: &x {name: n0, snapshot-count: 7}\n<<: *x\nname: n1":               {func(c *config.Config) bool { return named(c) && c.Raft.SnapshotCount == 7 }, ""},
+		"name: n1\nnonsense: 1":                                 {named, `unknown key "nonsense"`},
+		"name: n1\nclient-transport-security: {x: 1}":           {named, `unknown key "client-transport-security.x"`},
+		"name: n1\npeer_transport_security: {x: 1}":             {named, `did you mean "peer-transport-security"?`},
+		"name: n0\nname: n1":                                    {named, "given twice"},
+		`name: "n1"#comment`:                                    {named, ""},
+		"Name: n1":                                              {named, ""},
+		"name: n1\nversion: true\nconfig-file: x":               {named, `unknown key "version"`},
+		"name: n1\n---\nname: n2":                               {named, "only the first YAML document"},
+		"x: &x {name: n0, snapshot-count: 7}\n<<: *x\nname: n1": {func(c *config.Config) bool { return named(c) && c.Raft.SnapshotCount == 7 }, ""},
 		"a: &a {name: n1}\nb: &b {name: n2, snapshot-count: 7}\n<<: [*a, *b]": {func(c *config.Config) bool { return named(c) && c.Raft.SnapshotCount == 7 }, ""},
 		"t: &t {trusted-ca-file: ca}\nclient-transport-security: {<<: *t, cert-file: c, key-file: k}": {func(c *config.Config) bool {
 			return c.TLS.Client.TrustedCAFile == "ca" && c.TLS.Client.CertFile == "c"

@@ -225,7 +225,7 @@ func TestParseRefuses(t *testing.T) {
 		file(`"secrets"`, `{"aescbc":{"keys":[{"name":"k","secret":"c2VjcmV0","x":1}]}}`): "keys[0].x is not known",
 		file(`"secrets"`, `{"aescbc":{"keys":[{"name":1,"secret":"c2VjcmV0"}]}}`):         "expected a string",
 		file(`"secrets"`, `{"aesgcmm":{}}`):                                               "aesgcmm is not known",
-		file(`"secrets"`, `{"AESGCM":{}}`):                                                "AESGCM is not known: use aesgcm",
+		file(`"secrets"`, `{"AESGCM":{}}`):                                                "AESGCM is not known: valid keys are aesgcm,",
 		file(`"secrets"`, `{"kms":{"name":"a","endpoint":"unix:///a.sock"}}`):             "kms v1",
 		file(`"secrets"`, `{"kms":{"apiVersion":"v2","name":"a","endpoint":"unix:///a.sock","timeout":"3s"}}`):                            "kms v2",
 		file(`"secrets"`, good) + "\n---\n" + file(`"secrets"`, good):                                                                     "more than one YAML document",

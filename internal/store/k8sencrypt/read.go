@@ -45,8 +45,11 @@ func ParseStored(data []byte) (*Config, error) {
 	}
 	c := &Config{}
 	if !isJSON(data) { // members parse the canonical form, which is JSON, when applying the log
-		docs, err := userfile.YAML(data)
-		if errors.Is(err, userfile.ErrTooLarge) {
+		docs, err := userfile.ForeignYAML(data)
+
+		// Kubernetes' parser accepts some more files, but does not limit the bytes that aliases add.
+		unmeasured := err != nil && len(docs) == 0 && bytes.ContainsRune(data, '&') && bytes.ContainsRune(data, '*')
+		if unmeasured || errors.Is(err, userfile.ErrTooLarge) {
 			return nil, fmt.Errorf("invalid encryption configuration: %w", err)
 		}
 		if len(docs) > 1 || len(docs) == 1 && err != nil {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 func named(name string) string {
@@ -16,7 +16,7 @@ func named(name string) string {
 
 // TestNames: a name is what kube-apiserver takes it for. How files are read as a whole is held against it in test/compat/k8s.
 func TestNames(t *testing.T) {
-	for name, want := range map[string]string{"2025-05-08": "2025-05-08", "12:30": "12:30", `"\u0031"`: "1", "yes": "yes", `"a\x7fb"`: "a\x7fb", `"\uFEFFk"`: "\uFEFFk"} {
+	for name, want := range map[string]string{"2025-05-08": "2025-05-08", "12:30": "12:30", `"\u0031"`: "1", "yes": "yes", `"k"#comment`: "k", `"a\x7fb"`: "a\x7fb", `"\uFEFFk"`: "\uFEFFk"} {
 		c, err := Parse([]byte(named(name)))
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -38,6 +38,14 @@ func TestNames(t *testing.T) {
 		if _, err := Parse([]byte(named(name))); err == nil || !strings.Contains(err.Error(), "line 8: resources[0].providers[0].aesgcm.keys[0].name: expected a string; enclose the value in quotes") {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+func TestAliasesNeedAMeasuredFile(t *testing.T) {
+	// Only Kubernetes' parser accepts the list [-].
+	file := strings.Replace(named("&k a"), "[secrets]", "[-]", 1) + "      - {name: b, secret: *k}\n"
+	if _, err := Parse([]byte(file)); err == nil || !strings.Contains(err.Error(), "line 4: found character") {
+		t.Errorf("got %v, want the syntax error of line 4", err)
 	}
 }
 

@@ -15,7 +15,7 @@ var foreign = map[string]*regexp.Regexp{
 	"encoding/json":                    regexp.MustCompile(`^(Unmarshal|Decode|Token)$`),
 	"encoding/json/v2":                 regexp.MustCompile(`^Unmarshal`),
 	"encoding/json/jsontext":           regexp.MustCompile(`^Read(Token|Value)$`),
-	"go.yaml.in/yaml/v3":               regexp.MustCompile(`^(Unmarshal|Decode)$`),
+	"go.yaml.in/yaml/v4":               regexp.MustCompile(`^(Unmarshal|Decode|Load)$`),
 	"encoding/pem":                     regexp.MustCompile(`^Decode$`),
 	"encoding/asn1":                    regexp.MustCompile(`^Unmarshal`),
 	"encoding/base64":                  regexp.MustCompile(`^Decode`),

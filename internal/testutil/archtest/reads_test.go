@@ -9,7 +9,7 @@ import (
 // directReads are the functions that bypass internal/base/userfile, by package.
 var directReads = map[string][]string{
 	"os":                 {"ReadFile", "Open"},
-	"go.yaml.in/yaml/v3": {"NewDecoder", "Unmarshal"},
+	"go.yaml.in/yaml/v4": {"NewDecoder", "Unmarshal", "NewLoader", "Load"},
 }
 
 // ownFiles are the files, or packages, that may use directReads, because what they open is not

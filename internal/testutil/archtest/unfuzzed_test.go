@@ -95,7 +95,7 @@ var unfuzzed = map[string]string{
 	"internal/backup.ScheduleCommand":                        ownRow,
 	"internal/backup.RememberSchedule":                       ownRow,
 	"internal/backup.CheckConfigured":                        "parses a destination of the member's own configuration with the standard library",
-	"(*internal/cli/clustercmd.initFlags).existing":          "decodes the documents of userfile.YAML, which has a target, into plain fields",
+	"(*internal/cli/clustercmd.initFlags).existing":          "decodes the documents of userfile.ForeignYAML, which has a target, into plain fields",
 	"internal/backup.ScheduledTo":                            ownRow,
 	"internal/backup.RootOpener":                             ownRow,
 	"(*internal/server/failover.Standby).CheckAccepted":      ownRow,
