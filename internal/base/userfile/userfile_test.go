@@ -272,16 +272,28 @@ func TestRoundedSize(t *testing.T) {
 	}
 }
 
-func TestErrorShowsANoBreakSpace(t *testing.T) {
+func TestErrorNamesANoBreakSpace(t *testing.T) {
 	t.Parallel()
-	_, jsonErr := DecodeJSON([]byte("{\n\u00a0\"name\": \"a\"}"), new(settings))
-	yamlErr := DecodeYAML([]byte("limits:\n\u00a0\u00a0quota-bytes: 1\n"), new(settings))
-	for _, err := range []error{jsonErr, yamlErr} {
-		wantError(t, "an indented key", err, "line 2")
-		if !strings.Contains(NoBreakSpace(fmt.Sprint(err)), "U+00A0") {
-			t.Errorf("got %v, want an error that shows the no-break space", err)
+	type settings struct {
+		Name    string
+		Count   int
+		Section struct{ Key string }
+	}
+	for text, want := range map[string]string{
+		"name:\u00a0a\n": "line 1 contains a no-break space (U+00A0)",
+		"# a\u00a0b\nsection:\n\u00a0\u00a0key: a\n": "line 3 contains a no-break space (U+00A0)",
+		"name: a\ncount:\u202f1\n":                   "line 2 contains a no-break space (U+202F)",
+		"name: a\u00a0b\ncount: x\n":                 "", // the space is not the cause
+	} {
+		err := DecodeYAML([]byte(text), new(settings))
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Count(err.Error(), "contains a no-break") != min(len(want), 1) {
+			t.Errorf("%q: got %v, want an error with %q", text, err, want)
 		}
 	}
+
+	// The JSON library shows the character, from which commands derive their hint.
+	_, err := DecodeJSON([]byte("{\n\u00a0\"Name\": \"a\"}"), new(settings))
+	wantError(t, "JSON", err, `line 2: invalid character '\u00a0'`)
 }
 
 func TestYAMLKeepsWhatTheLibraryWouldDrop(t *testing.T) {

@@ -46,7 +46,7 @@ func YAML(data []byte) ([]*yaml.Node, error) {
 			if deep {
 				return nil, tooDeep(e.Mark.Line)
 			}
-			return docs, &syntaxError{text, e}
+			return docs, explainSpaces(&syntaxError{text, e}, text)
 		}
 		if errors.Is(err, io.EOF) {
 			return docs, nil

@@ -32,20 +32,7 @@ func DecodeYAMLChecked(data []byte, v any, empty func(key string, value *yaml.No
 	}
 
 	g := guard{empty: empty}
-	doc, err := g.copy(docs[0], place{typ: reflect.TypeOf(v)})
-	if err != nil {
-		return err
-	}
-
-	// The guard has refused duplicate keys. The library's check needs quadratic time and memory.
-	err = doc.Load(v, yaml.WithKnownFields(), yaml.WithUniqueKeys(false))
-	if failures, ok := errors.AsType[*yaml.LoadErrors](err); ok {
-		return g.explain(failures.Errors)
-	}
-	if err != nil {
-		return fmt.Errorf("line %d: the document cannot be decoded; remove tags such as !!binary", doc.Line)
-	}
-	return nil
+	return explainSpaces(g.decode(docs[0], v), TextOrBinary(data))
 }
 
 // guard refuses the values that the library would silently drop or change. It also records the place
@@ -65,6 +52,24 @@ type place struct {
 	field string       // the struct field's key, which the items of a list inherit
 	kind  yaml.Kind
 	isKey bool
+}
+
+// decode lets the library decode a checked copy of root into v.
+func (g *guard) decode(root *yaml.Node, v any) error {
+	doc, err := g.copy(root, place{typ: reflect.TypeOf(v)})
+	if err != nil {
+		return err
+	}
+
+	// The guard has refused duplicate keys. The library's check needs quadratic time and memory.
+	err = doc.Load(v, yaml.WithKnownFields(), yaml.WithUniqueKeys(false))
+	if failures, ok := errors.AsType[*yaml.LoadErrors](err); ok {
+		return g.explain(failures.Errors)
+	}
+	if err != nil {
+		return fmt.Errorf("line %d: the document cannot be decoded; remove tags such as !!binary", doc.Line)
+	}
+	return nil
 }
 
 // node returns a new node whose column is the index of its place. A real position would be

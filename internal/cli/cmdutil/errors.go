@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"syscall"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -46,7 +47,8 @@ func PrintError(w io.Writer, err error) {
 	if hint := HintOf(err); hint != "" {
 		fmt.Fprintf(w, "hint: %s\n", hint)
 	}
-	if space := userfile.NoBreakSpace(err.Error() + HintOf(err)); space != "" {
+	text := err.Error() + HintOf(err)
+	if space := userfile.NoBreakSpace(text); space != "" && !strings.Contains(text, space) {
 		fmt.Fprintf(w, "hint: the input contains %s\n", space)
 	}
 }
