@@ -40,8 +40,10 @@ var (
 // trimmed returns getenv without trailing line ends, which the values of a Kubernetes Secret often
 // have.
 func trimmed(getenv func(string) string) func(string) string {
-	return func(name string) string { return strings.TrimRight(getenv(name), "\r\n") }
+	return func(name string) string { return withoutLineEnd(getenv(name)) }
 }
+
+func withoutLineEnd(value string) string { return strings.TrimRight(value, "\r\n") }
 
 func ignoresEndpoints(getenv func(string) string) bool {
 	return strings.EqualFold(getenv(amazonEndpoint), "true")

@@ -45,7 +45,11 @@ endpoint_url = https://overridden.example
 [profile indented]
 endpoint_url = https://overridden.example
 s3 =
-  endpoint_url = https://indented.example
+  endpoint_url = https://indented.example # as providers write it
+
+[profile legacy]
+retry_mode = legacy
+region = us-west-2
 `
 
 const awsCredentials = `[work]
@@ -59,6 +63,9 @@ aws_session_token = token
 aws_access_key_id = id
 aws_secret_access_key = secret
 endpoint_url = https://own.example
+[indented]
+s3 =
+  signature_version = s3v4
 `
 
 // awsHome returns a home directory with the two files of AWS.
@@ -103,6 +110,10 @@ func TestCredentials(t *testing.T) {
 				[]string{"AWS_PROFILE", "indented", keyID, "a", secretKey, "b"},
 				Settings{keyID: "a", secretKey: "b", s3Endpoint: "https://indented.example"},
 			},
+			"retry mode of the AWS CLI": {
+				[]string{"AWS_PROFILE", "legacy", keyID, "a", secretKey, "b"},
+				Settings{keyID: "a", secretKey: "b", regionName: "us-west-2"},
+			},
 			"variables override the profile": {
 				[]string{"AWS_PROFILE", "nested", keyID, "a", secretKey, "b", defaultRegion, "r", anyEndpoint, "https://e"},
 				Settings{keyID: "a", secretKey: "b", regionName: "r", s3Endpoint: "https://e"},
@@ -125,6 +136,21 @@ func TestCredentials(t *testing.T) {
 			if (err != nil) != (c.want == nil) || !maps.Equal(got, c.want) {
 				t.Errorf("%s: %v, %v; want %v", name, got, err, c.want)
 			}
+		}
+	}
+}
+
+func TestEndpointIsNeverDroppedSilently(t *testing.T) {
+	t.Parallel()
+	const endpoint, key = "endpoint_url = https://own.example\n", "aws_access_key_id = a\naws_secret_access_key = b\n"
+	for _, c := range []struct{ name, config, credentials string }{
+		{"p", "[profile \"p\"]\n" + endpoint, "[p]\n" + key},
+		{"default", "[default]\n" + endpoint + "[profile default]\nregion = r\n", "[default]\n" + key},
+		{"p", "[profile p]\nregion = r\n[services s]\ns3 =\n  " + endpoint, "[p]\nservices = s\n" + key},
+	} {
+		got, _, err := Credentials(env("HOME", awsHome(t, c.config, c.credentials), "AWS_PROFILE", c.name))
+		if err == nil && got[s3Endpoint] != "https://own.example" {
+			t.Errorf("%q: got the endpoint %q, want the profile's or an error", c.config, got[s3Endpoint])
 		}
 	}
 }

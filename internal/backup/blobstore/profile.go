@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -23,8 +24,8 @@ import (
 type profile struct {
 	config.SharedConfig
 	files   awsFiles
-	nested  config.Services // the settings that the profile itself indents below a service's name
-	unknown error           // set if the environment selects a profile that does not exist
+	nested  []config.Services // what the profile indents below a service's name, in each file
+	unknown error             // set if the environment selects a profile that does not exist
 }
 
 // readProfile reads the profile that the environment selects, or the default profile.
@@ -40,6 +41,10 @@ func readProfile(getenv func(string) string) (p profile, err error) {
 
 	selected := cmp.Or(getenv("AWS_PROFILE"), getenv("AWS_DEFAULT_PROFILE"))
 	name := cmp.Or(selected, "default")
+	if p.files.hasIgnoredHeading(name) {
+		return profile{}, fmt.Errorf("the config file has the AWS profile %q in quotes, or as both [default] and [profile default]; remove the quotes, or merge the sections", name)
+	}
+
 	p.SharedConfig, err = p.files.profile(name)
 	if _, missing := err.(config.SharedConfigProfileNotExistError); missing { // wrapped, it concerns a source_profile
 		if selected != "" {
@@ -54,16 +59,25 @@ func readProfile(getenv func(string) string) (p profile, err error) {
 		return profile{}, fmt.Errorf("the AWS profile %q refers to the services section %q, which is missing from the config file", name, p.ServicesSectionName)
 	}
 
-	// When the SDK merges the files, it drops this endpoint, and adds another key's session token.
+	// When the SDK merges the files, it drops these endpoints, and adds another key's session token.
 	if own, err := (awsFiles{credentials: p.files.credentials}).profile(name); err == nil {
+		if own.ServicesSectionName != "" && own.ServicesSectionName != p.ServicesSectionName {
+			return profile{}, fmt.Errorf("the AWS profile %q sets services in the credentials file; move that line to the config file", name)
+		}
 		p.BaseEndpoint = cmp.Or(own.BaseEndpoint, p.BaseEndpoint)
 		if own.Credentials.HasKeys() {
 			p.Credentials = own.Credentials
 		}
 	}
 
-	p.nested, err = p.files.nestedSettings(name)
-	return p, err
+	for _, text := range [][]byte{p.files.credentials, p.files.config} {
+		nested, err := nestedSettings(text, name)
+		if err != nil {
+			return profile{}, err
+		}
+		p.nested = append(p.nested, nested)
+	}
+	return p, nil
 }
 
 // endpoint returns the profile's endpoint for a service. Empty means Amazon's.
@@ -71,8 +85,13 @@ func (p profile) endpoint(service string) string {
 	if aws.ToBool(p.IgnoreConfiguredEndpoints) {
 		return ""
 	}
-	const key = "endpoint_url"
-	return cmp.Or(p.Services.ServiceValues[service][key], p.nested.ServiceValues[service][key], p.BaseEndpoint)
+	for _, s := range slices.Concat([]config.Services{p.Services}, p.nested) {
+		// The SDK does not remove a comment from an indented setting.
+		if words := strings.Fields(s.ServiceValues[service]["endpoint_url"]); len(words) > 0 {
+			return words[0]
+		}
+	}
+	return p.BaseEndpoint
 }
 
 // origin returns the profile at the end of the chain of source_profile settings.
@@ -108,14 +127,25 @@ func (f awsFiles) profile(name string) (p config.SharedConfig, err error) {
 // nestedSettings returns what a profile indents below the name of a service. Providers of S3 tell
 // their users to put the endpoint there, and without it the requests would go to Amazon. The SDK
 // reads such settings only in a services section, so it gets the profile under that heading.
-func (f awsFiles) nestedSettings(name string) (config.Services, error) {
-	heading := regexp.MustCompile(`(?m)^[ \t]*\[[ \t]*(profile[ \t]+)?` + regexp.QuoteMeta(name) + `[ \t]*\]`)
-	text := slices.Concat(f.config, []byte("\n"), f.credentials)
-	text = heading.ReplaceAll(text, []byte("[services holdfast/nested]"))
+func nestedSettings(text []byte, name string) (config.Services, error) {
+	text = heading(`(profile\s+)?`+regexp.QuoteMeta(name)).ReplaceAll(text, []byte("[services holdfast/nested]"))
 	text = append(text, "\n[profile holdfast/nested]\nservices = holdfast/nested\n"...)
 
 	p, err := awsFiles{config: text}.profile("holdfast/nested")
 	return p.Services, err
+}
+
+// hasIgnoredHeading reports whether the SDK would skip a section of a profile, which may have its
+// endpoint.
+func (f awsFiles) hasIgnoredHeading(name string) bool {
+	if name == "default" && heading(`default`).Match(f.config) && heading(`profile\s+default`).Match(f.config) {
+		return true
+	}
+	return heading(`profile\s+["']` + regexp.QuoteMeta(name) + `["']`).Match(f.config)
+}
+
+func heading(pattern string) *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[ \t]*\[\s*` + pattern + `\s*\]`)
 }
 
 // withPaths calls load with paths from which each text can be read once. The SDK accepts only
@@ -171,8 +201,11 @@ func readAWSFile(getenv func(string) string, variable, name string) ([]byte, err
 			return nil, fmt.Errorf("%s: line %d: expected [SECTION] or KEY = VALUE", path, i+1)
 		}
 	}
-	return text, nil
+	return legacyRetries.ReplaceAll(text, nil), nil
 }
+
+// legacyRetries matches a setting of the AWS CLI for which the SDK would refuse the whole profile.
+var legacyRetries = regexp.MustCompile(`(?m)^retry_mode *= *legacy`)
 
 // awsLine matches an empty line, a comment, a heading, a setting, or the continuation of a value.
 var awsLine = regexp.MustCompile(`^(\s*(\[[^\]]*\]\s*)?([#;].*)?$|[^\s\[#;=:][^=:]*[=:]|\s+[^\s\[])`)

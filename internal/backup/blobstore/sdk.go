@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
@@ -26,6 +27,17 @@ import (
 
 // sessionName identifies Holdfast in the audit trail of a role.
 const sessionName = "holdfast"
+
+// unusedCA keeps the SDK from reading AWS_CA_BUNDLE, which it would refuse in some forms that the S3
+// client accepts. It is never trusted, because sendWith replaces the SDK's HTTP client.
+const unusedCA = `-----BEGIN CERTIFICATE-----
+MIHIMHwCAQEwBQYDK2VwMBExDzANBgNVBAMMBnVudXNlZDAeFw0yNzAxMTAwOTE1
+NDVaFw0yNzAxMTEwOTE1NDVaMBExDzANBgNVBAMMBnVudXNlZDAqMAUGAytlcAMh
+ALcYKmgr9q/1Z4abI/BtxPWsP5afxG712d/gLtrGCEppMAUGAytlcANBAGlLgjsG
+xNSsCCI41kVZqc/hB2y19WYvuvb3i3EaTduOTn3bSSP4/htgqWpwxGBWlVUVBxMt
+fgKsZvSb53RHLQo=
+-----END CERTIFICATE-----
+`
 
 var amazonRegion = regexp.MustCompile(`^[a-z]{2}(-[a-z]+)+-[0-9]+$`)
 
@@ -80,18 +92,21 @@ func (c chain) load(cc *credentials.CredContext, caller credentials.Value) (aws.
 		config.WithEC2IMDSClientEnableState(imds.ClientDisabled),
 		config.WithRegion(region),
 		config.WithLogger(logging.Nop{}),
+		config.WithCustomCABundle(strings.NewReader(unusedCA)),
 		config.WithAPIOptions([]func(*middleware.Stack) error{sendWith(cc)}),
 		config.WithAssumeRoleCredentialOptions(func(o *stscreds.AssumeRoleOptions) { c.assumeRole(o, caller) }),
 		config.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
-			o.RoleSessionName = cmp.Or(o.RoleSessionName, sessionName)
+			o.RoleARN = withoutLineEnd(o.RoleARN)
+			o.RoleSessionName = cmp.Or(withoutLineEnd(o.RoleSessionName), sessionName)
 			if name, ok := o.TokenRetriever.(stscreds.IdentityTokenFile); ok {
-				o.TokenRetriever = tokenFile(name)
+				o.TokenRetriever = tokenFile(withoutLineEnd(string(name)))
 			}
 			if client, ok := o.Client.(*sts.Client); ok {
 				o.Client = sts.New(c.stsOptions(client))
 			}
 		}),
 		config.WithEndpointCredentialOptions(func(o *endpointcreds.Options) {
+			o.AuthorizationToken = withoutLineEnd(o.AuthorizationToken)
 			if c.tokenFile != "" {
 				o.AuthorizationTokenProvider = tokenFile(c.tokenFile)
 			}
@@ -139,6 +154,10 @@ func (c chain) stsOptions(client *sts.Client) sts.Options {
 	if c.endpoint != "" {
 		options.BaseEndpoint = &c.endpoint
 		options.Region = cmp.Or(c.region, options.Region) // other providers have their own names
+
+		// The SDK refuses a custom endpoint together with these choices among Amazon's.
+		options.EndpointOptions.UseFIPSEndpoint = aws.FIPSEndpointStateDisabled
+		options.EndpointOptions.UseDualStackEndpoint = aws.DualStackEndpointStateDisabled
 	}
 	return options
 }

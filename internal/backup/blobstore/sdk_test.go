@@ -116,6 +116,26 @@ func TestIssuerIsVerifiedWithTheConfiguredCA(t *testing.T) {
 
 	check("the schedule's CA", Settings{caBundle: bundle}.Over(setenv(t, containerURL, server.URL)))
 	check("the host's CA", setenv(t, caFile, writeFile(t, "ca.pem", bundle)))
+	check("a CA with a byte-order mark", setenv(t, caFile, writeFile(t, "ca.pem", "\ufeff"+bundle)))
+}
+
+func TestSettingsThatTheSDKWouldRefuseAreAccepted(t *testing.T) {
+	token := writeFile(t, "token", "jwt")
+	for name, pairs := range map[string][]string{
+		"line ends of a web identity": {identityFile, token + "\n", roleARN, "r\n", stsEndpoint, "https://sts.test"},
+		"line end of a token":         {containerURL, "http://127.0.0.1:1/", containerToken, "t\n"},
+		"FIPS with a custom endpoint": {identityFile, token, roleARN, "r", stsEndpoint, "https://sts.test", "AWS_USE_FIPS_ENDPOINT", "true"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, err := findSource(trimmed(setenv(t, pairs...)), profile{}, "")
+			if err != nil {
+				t.Fatalf("%#v", err)
+			}
+			if _, err := s.obtain(&http.Client{Transport: issuer{}}, time.Minute); err != nil {
+				t.Errorf("got %#v, want credentials", err)
+			}
+		})
+	}
 }
 
 func TestErrorsOfAnIssuerContainNoSecrets(t *testing.T) {
