@@ -330,7 +330,10 @@ func (c *CodeChange) write(ctx context.Context, code string) (err error) {
 // ReadRecoveryCode reads a recovery code from a file.
 func ReadRecoveryCode(name string) (seal.Secret, error) {
 	data, err := userfile.ReadFile(name, userfile.MaxSecret)
-	return seal.NewSecret(bytes.TrimSpace(userfile.TextOrBinary(data))), err
+	if text, err := userfile.Text(data); err == nil { // Package seal reads further encodings.
+		data = bytes.TrimSpace(text)
+	}
+	return seal.NewSecret(data), err
 }
 
 // ShowRecoveryCode prints the recovery code of a new data directory.
