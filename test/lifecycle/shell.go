@@ -242,7 +242,7 @@ func (s *shell) reproduction(title string, private bool) string {
 		b.WriteString(`[ "$PRIVATE" ] || PRIVATE=1 exec unshare --map-root-user --mount bash "$0"` + "\n")
 	}
 	fmt.Fprintf(&b, "TODAY=${HOLDFAST_BIN:-%q}\n", s.variables["TODAY"])
-	fmt.Fprintf(&b, "RELEASED=${HOLDFAST_RELEASE_%.7s:-%q}\n", releasedCommit(), s.variables["RELEASED"])
+	fmt.Fprintf(&b, "RELEASED=%q\n", s.variables["RELEASED"])
 	if tools := s.variables["TOOLS"]; tools != "" {
 		fmt.Fprintf(&b, "TOOLS=${%s:-%q}\n", etcdVariable, tools)
 	}

@@ -29,7 +29,8 @@ save     Write the KV entries, catalog, sessions and ACLs to FILE. The file is
 restore  Replace the data of the running cluster with the content of FILE.
 inspect  Summarize the content of FILE. No agent is needed.
 
-For an encrypted backup that restores to a new cluster, use holdfast backup.
+For an encrypted backup that restores to a new cluster, use
+"holdfast backup create".
 `
 
 // consulSnapshot saves, restores and inspects Consul snapshots.

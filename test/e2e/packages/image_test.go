@@ -89,20 +89,21 @@ func (h containerHost) replaceEachMode(r containerRuntime, modes []imageMode) {
 			h.prepare(r)
 			h.must(r.start(containerSpec{image: earlierImage, args: m.args}))
 			h.await(r.exec+m.write, "")
-			h.rescue(r, m)
+			h.rescue(r, m, "rescue: preview")
 		})
 	}
 }
 
-// rescue follows the upgrade notes, and replaces the running container.
-func (h containerHost) rescue(r containerRuntime, m imageMode) {
+// rescue follows the upgrade notes, and replaces the running container. copyStep marks the command
+// with which the running release copies its key.
+func (h containerHost) rescue(r containerRuntime, m imageMode, copyStep string) {
 	key := regexp.MustCompile(`/var/lib/holdfast/\S+\.kek`).FindString(h.must(r.log))
 	step := func(mark string) string {
 		return h.documented("../reference/upgrades.md", mark, "kubectl exec POD -- ", r.exec, "DATA", "/data", "KEY", key)
 	}
 	h.refuses(step("rescue: prepare"), "/stop-here")
 	h.refuses(step("rescue: check"), "")
-	h.must(step("rescue: copy"))
+	h.must(step(copyStep))
 	if m.name != "consul-client" { // a client has no Raft log
 		h.must(step("rescue: check"))
 	}
@@ -124,7 +125,7 @@ func (h containerHost) existingMemberReportsItsKey() {
 	h.await(r.exec+m.read, "kept")
 	h.refuses(r.exec+"holdfast status --check -o json --endpoints http://127.0.0.1:2379", "kek-ephemeral")
 	h.refuses(r.exec+"holdfast upgrade check --endpoints http://127.0.0.1:2379", "anonymous volume")
-	h.rescue(r, m)
+	h.rescue(r, m, "rescue: copy")
 	h.await(r.exec+"holdfast status --check --endpoints http://127.0.0.1:2379", "no problems")
 }
 
