@@ -327,3 +327,11 @@ func TestFormatYAMLDoesNotWrap(t *testing.T) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }
+
+func TestTruncatedYAMLNamesItsLastLine(t *testing.T) {
+	for text, want := range map[string]string{"a: [": "line 1: ", "a: [\n": "line 1: ", "a: 1\nb: 'c\n": "line 2: "} {
+		if _, err := YAML([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", text, err, want)
+		}
+	}
+}

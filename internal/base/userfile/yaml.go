@@ -128,9 +128,12 @@ func (e *syntaxError) Error() string {
 		return fmt.Sprintf("line %d: an alias has no matching anchor; put quotes around a value that begins with *", at.Line)
 	}
 
+	// The library puts the end of the file on a line of its own.
+	at.Line = min(at.Line, lineAt(e.text, len(e.text)-1))
+
 	// The cause of a missing quote, colon or bracket is where the construct begins.
 	message := e.cause.Message
-	if start := e.cause.ContextMark.Line; start > 0 && start != at.Line {
+	if start := e.cause.ContextMark.Line; start > 0 && start < at.Line {
 		message += fmt.Sprintf(" %s from line %d", e.cause.ContextMsg, start)
 	}
 	return fmt.Sprintf("line %d: %s: indent with spaces, close all quotes and brackets, and put single quotes around a value with special characters", at.Line, message)
