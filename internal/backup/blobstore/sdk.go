@@ -177,7 +177,7 @@ func (f tokenFile) GetIdentityToken() ([]byte, error) {
 // sendWith makes the SDK send its requests with the S3 client's HTTP client, which trusts the
 // configured CAs and follows no redirect. config.WithHTTPClient fails if AWS_CA_BUNDLE is set.
 func sendWith(cc *credentials.CredContext) func(*middleware.Stack) error {
-	client := smithyhttp.NewClientHandler(smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) {
+	client := smithyhttp.NewClientHandlerWithOptions(smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) {
 		response, err := cc.Client.Do(r.WithContext(cc.Context)) // the SDK's cache drops the deadline
 		if err != nil {
 			return nil, err
