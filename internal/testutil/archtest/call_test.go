@@ -30,6 +30,7 @@ var foreign = map[string]*regexp.Regexp{
 	"golang.org/x/crypto/cryptobyte":   regexp.MustCompile(`^(Read|Skip|Copy)`),
 	"google.golang.org/protobuf/proto": regexp.MustCompile(`^Unmarshal`),
 	"google.golang.org/protobuf/encoding/protowire": regexp.MustCompile(`^Consume`),
+	"go.yaml.in/yaml/v4/internal/libyaml":           regexp.MustCompile(`^(Decode|Load)$`), // the methods of yaml.Node
 	"github.com/go-jose/go-jose/v4/jwt":             regexp.MustCompile(`^Parse`),
 	"github.com/miekg/dns":                          regexp.MustCompile(`^(Unpack|IsDomainName|SplitDomainName|ReadMsg)`),
 	"github.com/hashicorp/go-bexpr":                 regexp.MustCompile(`^Create`),
@@ -122,6 +123,9 @@ func (w *flow) function(c *ast.CallExpr, o *types.Func, mask uint64, recv ast.Ex
 	}
 	if o.Name() == "ServeHTTP" || o.Name() == "HandlerFunc" { // behind a handler may be all that the target has made handlers of
 		w.value(c, mask, signatureOf(o.Signature()))
+	}
+	if strings.HasPrefix(short(fullName(o)), "internal/base/userfile.DecodeYAML") { // the library sees only an any
+		w.fill(w.info.TypeOf(c.Args[1]), map[types.Type]bool{})
 	}
 	if f := w.functions[fullName(o)]; f != nil {
 		if o.Signature().Variadic() { // all that is left is one parameter

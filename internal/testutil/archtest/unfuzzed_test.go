@@ -73,6 +73,7 @@ var unfuzzed = map[string]string{
 	"internal/cli/cmdutil.ReadText":                          handsOn,
 	"internal/cli/cmdutil.ReadRecoveryCode":                  handsOn,
 	"internal/cli/cmdutil.ReadConfirmed":                     handsOn,
+	"internal/backup/blobstore.readAWSFile":                  handsOn,
 	"internal/base/userfile.ReadSecret":                      handsOn,
 	"(*internal/cli/cmdutil.byteSize).Set":                   commandLine,
 	"internal/server/member.ReadFile":                        handsOn,
